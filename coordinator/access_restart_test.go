@@ -37,6 +37,7 @@ func TestRestartedCoordinatorPassesOnNoCommandsOfRevokedTokens(t *testing.T) {
 		if follower == leader.ID() {
 			follower = g.IDs[1]
 		}
+
 		token, text := access.NewToken(access.TokenRandomness{7})
 		secret, _ := token.Secret.MarshalText()
 		created := changePolicy(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":"admin"}`, token.ID, secret))
@@ -54,6 +55,8 @@ func TestRestartedCoordinatorPassesOnNoCommandsOfRevokedTokens(t *testing.T) {
 			}
 			return false
 		})
+
+		// The follower misses the revocation, and cannot learn of it after its restart.
 		g.Stop(follower)
 		changePolicy(t, leader, "/v1/tokens/"+token.ID+"/revoke?timeout=2s", "")
 		isolate(g, follower)
@@ -62,6 +65,7 @@ func TestRestartedCoordinatorPassesOnNoCommandsOfRevokedTokens(t *testing.T) {
 		if status, got := requestWithToken(t, restarted, text, http.MethodGet, "/v1/plan"); status != http.StatusOK {
 			t.Fatalf("got %d %s, want that the coordinator does not know of the revocation yet", status, got)
 		}
+
 		var requests sync.WaitGroup
 		for i := range 50 {
 			requests.Go(func() {
@@ -79,6 +83,7 @@ func TestRestartedCoordinatorPassesOnNoCommandsOfRevokedTokens(t *testing.T) {
 		<-time.After(50 * time.Millisecond) // most of them wait for a leader
 		g.Heal()
 		requests.Wait()
+
 		var users string
 		requestAsAdmin(t, leader, http.MethodGet, "/v1/users", "", &users)
 		if strings.Contains(users, "evil") {
@@ -108,11 +113,13 @@ func TestForwardedCommandsWaitForLostPermissions(t *testing.T) {
 			}).(protocol.Reply)
 			return reply.Code
 		}
+
 		first := changePolicy(t, leader, "/v1/users/ann", `{"role":"admin"}`).Version
 		changePolicy(t, leader, "/v1/users/bob", `{"role":"admin"}`)
 		if code := forward(first); code != protocol.Rejected {
 			t.Errorf("after a new user: got code %v, want the reply that there is no such node", code)
 		}
+
 		last := changePolicy(t, leader, "/v1/users/ann", `{"role":"viewer"}`).Version
 		if code := forward(last - 1); code != protocol.Retry {
 			t.Errorf("after a user has lost permissions: got code %v, want Retry", code)

@@ -79,6 +79,7 @@ func joinWithPolicy(t *testing.T, g *coordinatortest.Group, n int, incarnation u
 		}
 		return replicas
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 	defer cancel()
 	joined, err := mapclient.Join(ctx, c)
@@ -148,6 +149,7 @@ func changePolicy(t *testing.T, c *coordinator.Coordinator, path, body string) (
 		})
 		return status != http.StatusServiceUnavailable && status != http.StatusGatewayTimeout
 	})
+
 	if status != http.StatusOK {
 		t.Fatalf("%s %s: got %d %s, want 200", path, body, status, raw)
 	}
@@ -166,12 +168,14 @@ func TestRBACPolicyChangeWaitsForNodes(t *testing.T) {
 		for _, id := range g.IDs {
 			coordinatortest.Eventually(t, id+" to have the cluster", func() bool { return g.Coordinator(id).Map().ClusterID != "" })
 		}
+
 		// Coordinators report their policies each second. Until its first report, a coordinator counts as missing.
 		time.Sleep(2 * time.Second) //nolint:forbidigo // virtual time
 		var n1, n2 policyStore
 		leaving := joinWithPolicy(t, g, 1, 1, &n1)
 		joinWithPolicy(t, g, 2, 1, &n2)
 		join(t, g, 3, 1) // a server that authorizes no clients
+
 		for _, id := range g.IDs {
 			result := changePolicy(t, g.Coordinator(id), "/v1/users/ci-"+id, `{"role":"viewer"}`)
 			for _, s := range []*policyStore{&n1, &n2} {
@@ -180,6 +184,8 @@ func TestRBACPolicyChangeWaitsForNodes(t *testing.T) {
 				}
 			}
 		}
+
+		// A node that cannot store the change is listed, and catches up later.
 		n2.setFull(true)
 		result := changePolicy(t, g.Leader(), "/v1/users/ci-c1/delete?timeout=1s", `{}`)
 		if !slices.Equal(result.MissingNodes, []string{"n2"}) || n1.newest().Version != result.Version {
@@ -187,10 +193,12 @@ func TestRBACPolicyChangeWaitsForNodes(t *testing.T) {
 		}
 		n2.setFull(false)
 		coordinatortest.Eventually(t, "n2 to store the change", func() bool { return n2.newest().Version == result.Version })
+
 		leaving.Close(context.Background())
 		coordinatortest.Eventually(t, "a change to name the node that has gone", func() bool {
 			return slices.Equal(changePolicy(t, g.Leader(), "/v1/users/ci-c1", `{"role":"viewer"}`).MissingNodes, []string{"n1"})
 		})
+
 		var n4 policyStore
 		joinWithPolicy(t, g, 4, 1, &n4)
 		coordinatortest.Eventually(t, "a new node to get the policy", func() bool { s := n4.newest(); return s != nil && s.Version > result.Version })
@@ -236,6 +244,7 @@ func TestRBACCommands(t *testing.T) {
 				t.Errorf("%s %s: got %d %+v, want %d %s with %q", test.path, test.body, status, p, test.status, test.code, test.detail)
 			}
 		}
+
 		for path, want := range map[string]string{
 			"/v1/users":        `{"users":[{"name":"ci","role":"reader"}]}`,
 			"/v1/tokens":       `"id":"a","role":"reader","created_at":"2`,
@@ -248,10 +257,12 @@ func TestRBACCommands(t *testing.T) {
 				t.Errorf("%s: got %s, want %s in it, and no secret", path, got, want)
 			}
 		}
+
 		if result := changePolicy(t, leader, "/v1/roles/open", `{"grants":[{"prefix":"team1","verbs":["read"]}]}`); len(result.Warnings) != 1 ||
 			!strings.Contains(result.Warnings[0], `"team10"`) {
 			t.Errorf("a prefix without a separator: got warnings %q, want one that names team10", result.Warnings)
 		}
+
 		changePolicy(t, leader, "/v1/roles/reader/delete", `{"force":true}`)
 		changePolicy(t, leader, "/v1/roles/reader", `{"grants":[{"prefix":"","verbs":["read"]}]}`)
 		var got string
@@ -277,6 +288,7 @@ func TestPermissionsOfRoutes(t *testing.T) {
 			changePolicy(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":%q}`, token.ID, secret, capability))
 			tokens = append(tokens, text)
 		}
+
 		routes := 0
 		needed := map[string]int{"none": 0, "any": 0, "view": 1, "operate": 2, "backup": 3, "admin": 3}
 		err := chi.Walk(leader.Handler().(chi.Routes), func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
@@ -286,11 +298,13 @@ func TestPermissionsOfRoutes(t *testing.T) {
 			routes++
 			permission := openapitest.PermissionOf(t, method, route)
 			path := strings.NewReplacer("{id}", "1", "{profile}", "goroutine", "*", "a").Replace(route)
+
 			var got string
 			if status := requestWith(t, leader, method, path, "", &got,
 				func(r *http.Request) *http.Request { return r }); (status == http.StatusUnauthorized) != (permission != "none") {
 				t.Errorf("%s %s without a credential: got %d %s, and it needs %s", method, route, status, got, permission)
 			}
+
 			for i, token := range tokens {
 				status, got := requestWithToken(t, leader, token, method, path)
 				if isDenied := status == http.StatusForbidden && strings.Contains(got, "needs the capability"); isDenied != (i < needed[permission]) {
@@ -299,6 +313,7 @@ func TestPermissionsOfRoutes(t *testing.T) {
 			}
 			return nil
 		})
+
 		if err != nil || routes < 30 {
 			t.Errorf("got %d routes and error %v, want at least 30", routes, err)
 		}
@@ -314,6 +329,7 @@ func TestTokenIsKnownEverywhere(t *testing.T) {
 		coordinatortest.Eventually(t, "all coordinators to be ready", func() bool {
 			return !slices.ContainsFunc(g.IDs, func(id string) bool { return g.Coordinator(id).Ready() != nil })
 		})
+
 		for i := range 5 {
 			token, text := access.NewToken(access.TokenRandomness{byte(i)})
 			secret, _ := token.Secret.MarshalText()
@@ -323,6 +339,7 @@ func TestTokenIsKnownEverywhere(t *testing.T) {
 					t.Errorf("%s after the creation: got %d %s, want the token known", id, status, got)
 				}
 			}
+
 			changePolicy(t, leader, "/v1/tokens/"+token.ID+"/revoke", "")
 			for _, id := range g.IDs {
 				if status, got := requestWithToken(t, g.Coordinator(id), text, http.MethodGet, "/v1/plan"); status != http.StatusUnauthorized {
@@ -354,6 +371,7 @@ func TestRestoredCoordinatorsTakeRBACPolicyFromNodes(t *testing.T) {
 		var n1 policyStore
 		joinWithPolicy(t, g, 1, 1, &n1)
 		changePolicy(t, g.Leader(), "/v1/users/ci", `{"role":"admin"}`)
+
 		g.Stop(g.IDs...)
 		backups := map[string]string{}
 		for _, id := range g.IDs {
@@ -362,8 +380,11 @@ func TestRestoredCoordinatorsTakeRBACPolicyFromNodes(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		g.Start()
 		last := changePolicy(t, g.Leader(), "/v1/users/ci/delete", `{}`)
+
+		// The coordinators are restored from before the deletion of the user.
 		g.Stop(g.IDs...)
 		for _, id := range g.IDs {
 			g.RemoveDataDir(id)
@@ -371,6 +392,7 @@ func TestRestoredCoordinatorsTakeRBACPolicyFromNodes(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		g.Start()
 		leader := g.Leader()
 		coordinatortest.Eventually(t, "the coordinators to take over the node's policy", func() bool {
@@ -419,12 +441,14 @@ func TestFollowerGetsNoRBACPolicy(t *testing.T) {
 				}.Encode,
 				Handler: l,
 			})
+
 			coordinatortest.Eventually(t, "a connection", link.Connected)
 			for _, m := range []protocol.Message{protocol.Follow{}, protocol.RBACPolicyVersion{}} {
 				if err := link.Send(protocol.Encode(m)); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			if want {
 				coordinatortest.Eventually(t, "an RBAC policy", l.got.Load)
 			} else {
@@ -433,6 +457,7 @@ func TestFollowerGetsNoRBACPolicy(t *testing.T) {
 					t.Error("a follower got the RBAC policy")
 				}
 			}
+
 			if err := link.Close(); err != nil {
 				t.Error(err)
 			}
@@ -448,6 +473,7 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 		var kept policyStore
 		joinWithPolicy(t, g, 1, 1, &kept)
 		removed := join(t, g, 2, 1)
+
 		dial := func() (*policyListener, transport.Link) {
 			l := &policyListener{ended: make(chan struct{})}
 			link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
@@ -464,6 +490,7 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 			coordinatortest.Eventually(t, "a connection", link.Connected)
 			return l, link
 		}
+
 		silent, _ := dial()
 		coordinatortest.Eventually(t, "n2 to be removed", func() bool {
 			var done json.RawMessage
@@ -471,6 +498,7 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 			_, known := g.Leader().Map().Node("n2")
 			return !known
 		})
+
 		later, link := dial()
 		if err := link.Send(protocol.Encode(protocol.RBACPolicyVersion{})); err != nil {
 			t.Fatal(err)
@@ -480,6 +508,7 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 		if later.got.Load() {
 			t.Error("a removed node got the RBAC policy")
 		}
+
 		coordinatortest.Eventually(t, "the removed node to exit", func() bool { return removed.Fenced() != nil })
 	})
 }
@@ -515,6 +544,7 @@ func TestRBACPolicyChangesNeedHalfOfNodes(t *testing.T) {
 			nodes = append(nodes, joinWithPolicy(t, g, i+1, 1, &stores[i]))
 		}
 		changePolicy(t, g.Leader(), "/v1/users/ci", `{"role":"viewer"}`)
+
 		for _, n := range nodes[1:] {
 			n.Close(context.Background())
 		}
@@ -523,6 +553,7 @@ func TestRBACPolicyChangesNeedHalfOfNodes(t *testing.T) {
 			status := requestAsAdmin(t, g.Leader(), http.MethodPost, "/v1/certificates/revoke?timeout=100ms", `{"subject":"client/x"}`, &p)
 			return status == http.StatusServiceUnavailable && strings.Contains(p.Detail, "only 1 of 3 nodes")
 		})
+
 		joinWithPolicy(t, g, 2, 2, &stores[1])
 		changePolicy(t, g.Leader(), "/v1/certificates/revoke", `{"subject":"client/x"}`)
 	})
@@ -559,6 +590,7 @@ func TestRecreatedCoordinatorsKeepUsers(t *testing.T) {
 		}
 		changePolicy(t, g.Leader(), "/v1/users/ci", `{"role":"viewer"}`)
 		id := g.Leader().Map().ClusterID
+
 		g.Stop(g.IDs...)
 		for _, one := range g.IDs {
 			g.RemoveDataDir(one)
@@ -569,6 +601,7 @@ func TestRecreatedCoordinatorsKeepUsers(t *testing.T) {
 		}
 		g.PermitBootstrap("c1")
 		g.Start()
+
 		var responseBody string
 		coordinatortest.Eventually(t, "recover map to be applied", func() bool {
 			return requestAsAdmin(t, g.Leader(), http.MethodPost, "/v1/recover-map", `{"confirm":true}`, &responseBody) == http.StatusOK

@@ -139,6 +139,7 @@ func TestOldCoordinatorWithEmptyDirectoryStops(t *testing.T) {
 		Highest: partition.HighestClusterVersion(),
 	}
 	tooOld := transport.WithRejectCode(transport.RejectBinaryTooOld, errors.New(`reworded: it needs holdfast release "7.0.0"`))
+
 	for name, c := range map[string]struct {
 		id        string
 		delay     time.Duration // until c2 listens
@@ -160,6 +161,7 @@ func TestOldCoordinatorWithEmptyDirectoryStops(t *testing.T) {
 				} else {
 					time.AfterFunc(c.delay, reject)
 				}
+
 				started, err := g.TryStart(c.id)
 				if err == nil {
 					defer g.Stop(c.id)

@@ -38,11 +38,13 @@ func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Holdfast-Node", "n4") }))
 	defer server.Close()
 	httpAddr := server.Listener.Addr().String()
+
 	synctest.Test(t, func(t *testing.T) {
 		g, leader := startUnreplicatedGroup(t)
 		serveAddressChecks(t, g, "n2:1", 102, newIncarnation(1, 12))
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
+
 		// joinRejected starts a node whose registration is rejected, and returns the result of mapclient.Join.
 		joinRejected := func(name, want string, change func(*mapclient.Config)) (joined chan error) {
 			t.Helper()
@@ -63,6 +65,7 @@ func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 					t.Errorf("%s: got %d registrations, want at most %d", name, n, limit)
 				}
 			})
+
 			change(&c)
 			joined = make(chan error, 1)
 			go func() {
@@ -72,6 +75,7 @@ func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 				}
 				joined <- err
 			}()
+
 			select {
 			case got := <-reasons:
 				if !strings.Contains(got, want) {
@@ -85,6 +89,7 @@ func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 			}
 			return joined
 		}
+
 		silent := joinRejected("the address of a node that is down", "its peer address n1:1 does not lead to it", func(c *mapclient.Config) {
 			c.NodeID = "n5"
 			c.Store = 105
@@ -96,11 +101,13 @@ func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 				c.Store = 106
 				c.PeerAddr = "n2:1"
 			})
+
 		late := joinRejected("its own address, before it listens", "its peer address n4:1 does not lead to it", func(*mapclient.Config) {})
 		serveAddressChecks(t, g, "n4:1", 104, newIncarnation(1, 14))
 		if err := <-late; err != nil {
 			t.Errorf("when the node listens: %v", err)
 		}
+
 		stop()
 		for name, joined := range map[string]chan error{"n5": silent, "n6": taken} {
 			if err := <-joined; err == nil {

@@ -36,6 +36,7 @@ func BenchmarkLeaderFailover(b *testing.B) {
 			g := coordinatortest.New(b, 3)
 			g.Configure = func(c *coordinator.Config) { c.Timings.LeaderTimeout = timeout }
 			g.Start()
+
 			var durations []time.Duration
 			for b.Loop() {
 				leader := g.Leader()
@@ -43,6 +44,7 @@ func BenchmarkLeaderFailover(b *testing.B) {
 				crash(leader)
 				g.Leader(leader.ID())
 				durations = append(durations, time.Since(start))
+
 				g.Stop(leader.ID())
 				g.Start(leader.ID())
 				coordinatortest.Eventually(b, "the coordinator to follow", func() bool { return g.Coordinator(leader.ID()).Ready() == nil })
@@ -67,6 +69,7 @@ func benchmarkNodeFailover(b *testing.B, timeout time.Duration, crashing string)
 	g.Settings = partition.Settings{Partitions: 64, ReplicationFactor: 3}
 	g.Configure = func(c *coordinator.Config) { c.Timings.LeaderTimeout = timeout }
 	g.Start()
+
 	nodes := map[string]*cluster.Client{} // by the ID of the coordinator in the same process
 	join := func(id string) {
 		config := g.ClusterConfig(partition.NodeID("node-" + id))
@@ -85,6 +88,7 @@ func benchmarkNodeFailover(b *testing.B, timeout time.Duration, crashing string)
 			_ = node.Close(context.Background())
 		}
 	}()
+
 	// A coordinator that has never heard from a node suspects it later. So each must have had a heartbeat
 	// of every node, which sends four a second.
 	waitHeartbeats := func() {
@@ -98,6 +102,7 @@ func benchmarkNodeFailover(b *testing.B, timeout time.Duration, crashing string)
 		})
 		<-time.After(500 * time.Millisecond)
 	}
+
 	var durations []time.Duration
 	for b.Loop() {
 		waitHeartbeats()
@@ -113,6 +118,7 @@ func benchmarkNodeFailover(b *testing.B, timeout time.Duration, crashing string)
 			return m.Placed() && !slices.ContainsFunc(m.Partitions, func(p partition.Configuration) bool { return len(p.Replicas) < 3 }) &&
 				slices.ContainsFunc(m.Partitions, func(p partition.Configuration) bool { return p.Primary == victim })
 		})
+
 		start := time.Now()
 		if strings.Contains(crashing, "+") {
 			crash(g.Coordinator(id))
@@ -122,11 +128,13 @@ func benchmarkNodeFailover(b *testing.B, timeout time.Duration, crashing string)
 			return !slices.ContainsFunc(watcher.Map().Partitions, func(p partition.Configuration) bool { return p.Primary == victim || p.Primary == "" })
 		})
 		durations = append(durations, time.Since(start))
+
 		if strings.Contains(crashing, "+") {
 			g.Stop(id)
 			g.Start(id)
 		}
 		join(id)
 	}
+
 	reportMedian(b, durations)
 }

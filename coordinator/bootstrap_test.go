@@ -60,6 +60,7 @@ func TestExistingGroupVoidsPermit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startGrowingGroup(t, 1)
 		g.add("c2", "c3")
+
 		g.Stop("c1")
 		g.RemoveDataDir("c1")
 		g.PermitBootstrap("c1")
@@ -68,8 +69,11 @@ func TestExistingGroupVoidsPermit(t *testing.T) {
 			configure(c)
 			c.Timings.BootstrapDelay = 0 // the default
 		}
+
 		g.Start("c1")
 		waitEmptied(t, g.Group, "c1")
+
+		// Now the group is unreachable, and c1 must not bootstrap another.
 		g.Stop(g.IDs...)
 		g.Start("c1")
 		wantAwaitsPermit(t, g.Group, "c1")

@@ -72,6 +72,7 @@ func TestCloseInEveryState(t *testing.T) {
 					if test.ready {
 						coordinatortest.Eventually(t, "the coordinator to be ready", func() bool { return c.Ready() == nil })
 					}
+
 					var closing sync.WaitGroup
 					for range 2 {
 						closing.Go(func() {
@@ -82,6 +83,7 @@ func TestCloseInEveryState(t *testing.T) {
 					}
 					closing.Wait()
 					<-c.Done()
+
 					if err := errors.Join(c.Close(context.Background()), c.Err()); err != nil {
 						t.Errorf("after Close: %v", err)
 					}
@@ -102,6 +104,7 @@ func TestContextOfStart(t *testing.T) {
 		if _, err := coordinator.Start(ended, config); !errors.Is(err, context.Canceled) {
 			t.Errorf("with a cancelled context: got error %v, want context.Canceled", err)
 		}
+
 		ctx, cancel := context.WithCancel(t.Context())
 		c, err := coordinator.Start(ctx, config) // its ports and its directory are free again
 		if err != nil {
@@ -139,11 +142,13 @@ func TestCloseWhileDiskHangs(t *testing.T) {
 			!strings.Contains(err.Error(), config.DataDir+" stays in use") {
 			t.Errorf("got error %v, want one that says what hangs and what is left", err)
 		}
+
 		wantFreeAddrs(t, config)
 		config.WrapRaftStores = nil
 		if _, err := coordinator.Start(t.Context(), config); err == nil || !strings.Contains(err.Error(), "in use") {
 			t.Errorf("a second coordinator: got error %v, want one that the directory is in use", err)
 		}
+
 		disk.Repair()
 		if err := c.Close(context.Background()); err != nil {
 			t.Errorf("after the disk responds: %v", err)
@@ -166,12 +171,14 @@ func TestStartWhileDiskHangs(t *testing.T) {
 		disk := &coordinatortest.Disk{}
 		config.WrapRaftStores = disk.Wrap
 		disk.Stall()
+
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
 		_, err := coordinator.Start(ctx, config)
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "start Raft") || !strings.Contains(err.Error(), "stays in use") {
 			t.Errorf("got error %v, want one that says what hangs and what is left", err)
 		}
+
 		disk.Repair()
 		var c *coordinator.Coordinator
 		coordinatortest.Eventually(t, "the directory to be free", func() bool {

@@ -36,6 +36,7 @@ func TestLeaderWithWrongClockKeepsValidTokens(t *testing.T) {
 				g.Configure = func(c *coordinator.Config) { c.Authorization.Enabled = true }
 				g.Start()
 				leader := g.Leader()
+
 				node := dataNodeConfig(nodeConfig(g, 1, numbered(1), numbered(0)))
 				node.OnRBACPolicy = new(policyStore).store
 				node.ClusterClock = clusterclock.New(clusterclock.Server{ID: "n1"})
@@ -44,6 +45,7 @@ func TestLeaderWithWrongClockKeepsValidTokens(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer joined.Close(t.Context())
+
 				secret := strings.Repeat("1", 64)
 				changePolicy(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":"shop","role":"viewer","secret_sha256":%q,"ttl":"1h"}`, secret))
 

@@ -26,6 +26,7 @@ func TestCorruptReplicasAreShown(t *testing.T) {
 		c := nodeConfig(g, 1, numbered(1), partition.Incarnation{})
 		c.Report = func() cluster.Report { return cluster.Report{CorruptReplicas: *corrupt.Load()} }
 		mustJoin(t, c)
+
 		waitFor := func(want []partition.ID) {
 			t.Helper()
 			for _, id := range g.IDs {
@@ -40,6 +41,7 @@ func TestCorruptReplicasAreShown(t *testing.T) {
 				})
 			}
 		}
+
 		waitFor([]partition.ID{1, 3})
 		corrupt.Store(&[]cluster.CorruptReplica{})
 		waitFor(nil)
@@ -54,6 +56,7 @@ func TestUnusableReplicaDoesNotStayEligible(t *testing.T) {
 		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 2}
 		g.Start()
 		leader := g.Leader()
+
 		n1 := join(t, g, 1, 1)
 		join(t, g, 2, 1)
 		coordinatortest.Eventually(t, "the first placement", func() bool { return n1.Map().Placed() })
@@ -70,11 +73,13 @@ func TestUnusableReplicaDoesNotStayEligible(t *testing.T) {
 			}
 			return cluster.Report{CorruptReplicas: []cluster.CorruptReplica{{Epoch: current().Epoch, Mark: partition.Diverged}}}
 		}
+
 		mustJoin(t, c)
 		pass(3 * time.Second)
 		if len(current().Eligible) != 1 {
 			t.Fatalf("got %+v, want n1 to stay eligible while it is usable", current())
 		}
+
 		unusable.Store(true)
 		pass(time.Second)
 		if got := current(); len(got.Eligible) != 0 || !got.IsLearner("n1") {

@@ -29,6 +29,7 @@ func damage(t *testing.T, path string, fromPage int, toPage ...int) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	end := int(info.Size())
 	if len(toPage) > 0 {
 		end = toPage[0] * pageSize
@@ -79,9 +80,11 @@ func TestDamagedLogIsRejected(t *testing.T) {
 					states, err := filepath.Glob(filepath.Join(config.DataDir, "snapshots", "*[0-9]", "state.bin"))
 					return err == nil && len(states) > 0
 				})
+
 				if err := c.Close(context.Background()); err != nil {
 					t.Fatal(err)
 				}
+
 				spoil(t, filepath.Join(config.DataDir, "raft.db"))
 				if _, err := coordinator.Start(t.Context(), config); !errors.Is(err, coordinator.ErrDataDirDamaged) ||
 					(!strings.Contains(err.Error(), "raft.db") && !strings.Contains(err.Error(), "snapshots")) {
@@ -107,10 +110,12 @@ func TestAnyDamagedPage(t *testing.T) {
 		if err := c.Close(context.Background()); err != nil {
 			t.Fatal(err)
 		}
+
 		info, err := os.Stat(filepath.Join(config.DataDir, "raft.db"))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		rejected := 0
 		intact := os.DirFS(config.DataDir)
 		for page := range int(info.Size()) / pageSize {
@@ -119,6 +124,7 @@ func TestAnyDamagedPage(t *testing.T) {
 				t.Fatal(err)
 			}
 			damage(t, filepath.Join(config.DataDir, "raft.db"), page, page+1)
+
 			started, err := coordinator.Start(t.Context(), config)
 			if err != nil {
 				rejected++
@@ -130,6 +136,7 @@ func TestAnyDamagedPage(t *testing.T) {
 			}
 			_ = started.Close(t.Context())
 		}
+
 		if rejected == 0 {
 			t.Error("no damage was noticed")
 		}

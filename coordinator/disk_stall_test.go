@@ -28,6 +28,7 @@ func TestLeaderWithStalledDiskGivesUpLeadership(t *testing.T) {
 		g.Configure = noticeStallsSoon
 		g.Start()
 		old := g.Leader()
+
 		g.Disk(old.ID()).Stall()
 		next := g.Leader(old.ID())
 		if old.Leading() {
@@ -38,6 +39,7 @@ func TestLeaderWithStalledDiskGivesUpLeadership(t *testing.T) {
 			!strings.Contains(ready.Detail, "disk") {
 			t.Errorf("/readyz of %s: got %d %q, want 503 because of the disk", old.ID(), status, ready.Detail)
 		}
+
 		g.Disk(old.ID()).Repair()
 		coordinatortest.Eventually(t, "the old leader to follow", func() bool {
 			return request(t, old, http.MethodGet, "/readyz", "", &ready) == http.StatusOK && old.Leader() != "" && old.Leader() == g.Leader().ID()
@@ -58,6 +60,7 @@ func TestOneCoordinatorLeadsWithSlowDisks(t *testing.T) {
 			}
 		}
 		g.Start()
+
 		leader := ""
 		since := time.Now()
 		coordinatortest.Eventually(t, "a coordinator to lead for two seconds", func() bool {
@@ -206,10 +209,13 @@ func TestLeaderShowsLaggingFollower(t *testing.T) {
 			t.Helper()
 			coordinatortest.Eventually(t, slow+" to be "+want, func() bool { return stateOf(t, leader, slow) == want })
 		}
+
 		waitForState("follower")
+
 		g.Disk(slow).Stall()
 		join(t, g, 1, 1) // the join changes the map
 		waitForState("lagging")
+
 		g.Disk(slow).Repair()
 		waitForState("follower")
 	})

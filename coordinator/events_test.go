@@ -62,6 +62,7 @@ func TestEventsOfFailover(t *testing.T) {
 		g := startGroupWithNodes(t, 3)
 		leader := g.Leader()
 		primaries := leader.Map().PrimaryCounts()["n2"]
+
 		g.Pause("n2")
 		failover := waitEvent(t, leader, "kind=failover&node=n2", "a new primary")
 		if took := time.Duration(failover.Took); took < time.Second || took > 2*time.Second ||
@@ -71,6 +72,7 @@ func TestEventsOfFailover(t *testing.T) {
 		if e := waitEvent(t, leader, "kind=node&node=n2", "Suspected: no heartbeat"); e.Code != "node-down" || e.ID > failover.ID {
 			t.Errorf("got %+v, want the code node-down, before the failover", e)
 		}
+
 		pass(3 * time.Second)
 		g.Heal()
 		if e := waitEvent(t, leader, "node=n2", "Back"); time.Duration(e.Took) < 2*time.Second || time.Duration(e.Took) > 5*time.Second {
@@ -95,6 +97,7 @@ func TestIdleClusterWritesNoEvents(t *testing.T) {
 		c := nodeConfig(g, 1, numbered(1), partition.Incarnation{})
 		c.Report = func() cluster.Report { return cluster.Report{Load: liveness.Load{DiskFull: true}} }
 		mustJoin(t, c)
+
 		commits := func() string {
 			var metrics string
 			request(t, leader, http.MethodGet, "/metrics", "", &metrics)
@@ -104,6 +107,7 @@ func TestIdleClusterWritesNoEvents(t *testing.T) {
 			}
 			return strings.Join(lines, "\n")
 		}
+
 		pass(30 * time.Second) // the node's replicas are confirmed meanwhile
 		before := commits()
 		pass(15 * time.Second)
@@ -131,11 +135,14 @@ func TestEventsOfReportedFaults(t *testing.T) {
 				{Kind: liveness.CertificateExpiring, Value: 1e9}, {Kind: liveness.TooManyConnections, Value: 10}, {Kind: 200},
 			}}
 		}
+
 		mustJoin(t, c)
 		waitEvent(t, leader, "", "placed")
 		version := leader.Map().Version
+
 		isFaulty.Store(true)
 		waitEvent(t, leader, "partition=1", "is hot")
+
 		g.Stop(leader.ID())
 		leader = g.Leader(leader.ID())
 		pass(12 * time.Second)
@@ -143,11 +150,13 @@ func TestEventsOfReportedFaults(t *testing.T) {
 		if e := waitEvent(t, leader, "kind=disk", "space again"); time.Duration(e.Took) < 11*time.Second || time.Duration(e.Took) > 14*time.Second {
 			t.Errorf("got %+v, want about 12 s", e)
 		}
+
 		for _, code := range []string{"disk-full", "slow-node", "corrupt-replica", "hot-key", "certificate-expiring", "too-many-connections"} {
 			if n := countCode(eventsAt(t, leader, "node=n1"), code); n != 1 {
 				t.Errorf("got %d events with the code %s, want 1", n, code)
 			}
 		}
+
 		waitEvent(t, leader, "kind=coordinator", "does not reach")
 		if n := countCode(eventsAt(t, leader, ""), "no-leader"); n != 0 || leader.Map().Version != version {
 			t.Errorf("got %d outages and map version %d, want none and still %d", n, leader.Map().Version, version)
@@ -181,6 +190,7 @@ func TestEventOfWrongSettings(t *testing.T) {
 			request(t, leader, http.MethodGet, "/v1/cluster", "", &got)
 			return got.Rejected
 		}
+
 		c := nodeConfig(g, 1, numbered(1), partition.Incarnation{})
 		c.Protocol.ClusterID = "another"
 		c.Coordinators = []string{coordinatortest.PeerAddr(others(g, leader.ID())[0])}
@@ -191,6 +201,7 @@ func TestEventOfWrongSettings(t *testing.T) {
 		}
 		waitEvent(t, leader, "node=n1", "belongs to cluster another")
 		pass(5 * time.Second) // the follower may have rejected a second connection, and reports that later
+
 		c = nodeConfig(g, 2, numbered(1), partition.Incarnation{})
 		c.Protocol.Store = 101
 		join(t, g, 1, 1)
@@ -198,6 +209,7 @@ func TestEventOfWrongSettings(t *testing.T) {
 			t.Fatal("a node with the store of another has joined")
 		}
 		waitEvent(t, leader, "node=n2", "Rejected: the store belongs to another node")
+
 		if got := rejected(); len(got) != 1 || got[0].Name != "n2" || countCode(eventsAt(t, leader, ""), "wrong-settings") != 2 {
 			t.Errorf("got %+v and events %+v, want only n2 rejected now, and two events", got, eventsAt(t, leader, "kind=setting"))
 		}
@@ -229,16 +241,19 @@ func TestEventsQuery(t *testing.T) {
 			leader.Handler().ServeHTTP(w, r)
 			return w
 		}
+
 		elected := waitEvent(t, leader, "", "Elected")
 		etag := get("", "").Header().Get("ETag")
 		if w := get("", etag); w.Code != http.StatusNotModified {
 			t.Errorf("with the ETag: got %d, want 304", w.Code)
 		}
+
 		join(t, g, 1, 1)
 		placed := waitEvent(t, leader, "", "placed")
 		if w := get("", etag); w.Code != http.StatusOK {
 			t.Errorf("with an old ETag: got %d, want 200", w.Code)
 		}
+
 		for query, want := range map[string]int{
 			"": 4, "limit=3": 3, fmt.Sprint("after=", elected.ID): 2, fmt.Sprint("after=", placed.ID): 0,
 			"node=n1": 1, "kind=move": 0, "partition=partition-1": 0,
@@ -247,6 +262,7 @@ func TestEventsQuery(t *testing.T) {
 				t.Errorf("%q: got %+v, want %d events", query, got, want)
 			}
 		}
+
 		for _, query := range []string{"limit=0", "after=-1", "kind=fail", "partition=x"} {
 			if w := get(query, ""); w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), "want") {
 				t.Errorf("%q: got %d %s, want 400 with what would be right", query, w.Code, w.Body)
@@ -308,22 +324,28 @@ func TestEventsOfFindings(t *testing.T) {
 			}
 			pass(d)
 		}
+
 		run("pause", 3*time.Second)
 		run("resume", 5*time.Second)
 		if got := eventsAt(t, leader, query); len(got) != 0 {
 			t.Errorf("got %+v, want no event for a short finding", got)
 		}
+
 		run("pause", 8*time.Second)
 		begun := waitEvent(t, leader, query, "Moves are paused")
+
+		// The finding ends and returns under a new leader.
 		g.Stop(leader.ID())
 		leader = g.Leader(leader.ID())
 		run("resume", 15*time.Second)
 		run("pause", 8*time.Second)
+
 		var s status.Status
 		request(t, leader, http.MethodGet, "/v1/status", "", &s)
 		if !slices.ContainsFunc(s.Findings, func(f status.Finding) bool { return f.Code == begun.Code && f.Since.Equal(begun.Time) }) {
 			t.Errorf("got %+v, want the start of %+v", s.Findings, begun)
 		}
+
 		run("resume", 65*time.Second)
 		if got := eventsAt(t, leader, query); len(got) != 2 || got[0].Text != "Ended: Moves are paused" {
 			t.Errorf("got %+v, want one beginning and one end", got)
@@ -344,13 +366,16 @@ func TestEventsOfOverdueBackup(t *testing.T) {
 		if code := request(t, leader, http.MethodPost, "/v1/settings", `{"backup":{"url":"/b","every":60}}`, &response); code != http.StatusOK {
 			t.Fatalf("got status %d: %s", code, response)
 		}
+
 		const query = "kind=finding&node=backup-overdue"
 		pass(85 * time.Second)
 		if got := eventsAt(t, leader, query); len(got) != 0 {
 			t.Errorf("got %+v, want no event before the backup is overdue", got)
 		}
+
 		pass(15 * time.Second)
 		waitEvent(t, leader, query, "The scheduled backup is overdue")
+
 		report := partition.BackupReport{Node: "n1", URL: "/b", Made: partition.LastBackup{Name: "b-1", Time: time.Now().UnixMilli()}}
 		coordinatortest.Eventually(t, "the backup is recorded", func() bool { return node.RecordBackup(t.Context(), report) })
 		pass(70 * time.Second)

@@ -44,6 +44,7 @@ func (p *instance) start(ctx context.Context, id, dir string, coordinators map[s
 	if err != nil {
 		return err
 	}
+
 	config := cluster.Config{NodeID: partition.NodeID("node-" + id), Application: "shop", Protocol: &cluster.ProtocolConfig{}}
 	for _, addr := range coordinators {
 		config.Coordinators = append(config.Coordinators, addr)
@@ -51,6 +52,7 @@ func (p *instance) start(ctx context.Context, id, dir string, coordinators map[s
 	if p.node, err = cluster.Join(ctx, config); err != nil {
 		return errors.Join(err, p.coordinator.Close(ctx))
 	}
+
 	p.node.Protocol().OnTakeover(func(_ context.Context, w *cluster.Write) error { return p.replicate(w, p.read().values) })
 	p.node.Protocol().OnCopy(func(_ context.Context, e cluster.CopyEvent) error {
 		p.keepNewest(p.others[e.CopyFrom.ID].read())

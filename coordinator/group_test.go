@@ -104,6 +104,8 @@ func TestCrashWhileGroupIsBootstrapped(t *testing.T) {
 				g.Start()
 				waitSameCluster(t, g)
 				g.Stop("c2")
+
+				// The directory is put back into the state in which the crash would have left it.
 				path := filepath.Join(g.DataDir("c2"), "member.json")
 				raw, err := os.ReadFile(path)
 				if err != nil {
@@ -125,6 +127,7 @@ func TestCrashWhileGroupIsBootstrapped(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
+
 				g.Start("c2")
 				waitSameCluster(t, g)
 			})
@@ -148,11 +151,13 @@ func TestEmptiedMemberDoesNotVote(t *testing.T) {
 		g := coordinatortest.New(t, 3)
 		g.Start()
 		waitSameCluster(t, g)
+
 		g.Stop(g.IDs...)
 		g.RemoveDataDir("c3")
 		g.Start("c3")
 		g.Start("c1")
 		waitEmptied(t, g, "c3")
+
 		time.Sleep(time.Minute) //nolint:forbidigo // virtual time
 		if g.Coordinator("c1").Leading() {
 			t.Error("c1 leads with the vote of an empty directory")
@@ -170,6 +175,7 @@ func TestEmptiedMemberRemembersGroup(t *testing.T) {
 		g := coordinatortest.New(t, 3)
 		g.Start()
 		waitSameCluster(t, g)
+
 		g.Stop("c2", "c3")
 		g.RemoveDataDir("c3")
 		g.Start("c3")
@@ -178,6 +184,7 @@ func TestEmptiedMemberRemembersGroup(t *testing.T) {
 		waitEmptied(t, g, "c2")
 		waitEmptied(t, g, "c3")
 		time.Sleep(time.Second) //nolint:forbidigo // virtual time
+
 		g.Stop("c1", "c2")
 		g.RemoveDataDir("c1")
 		g.Start("c1")
@@ -193,12 +200,14 @@ func TestDirectoryWithMissingFilesIsRejected(t *testing.T) {
 		g.Start()
 		waitSameCluster(t, g)
 		g.Stop("c3")
+
 		if err := os.Remove(filepath.Join(g.DataDir("c3"), "raft.db")); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := g.TryStart("c3"); !errors.Is(err, coordinator.ErrDataDirDamaged) {
 			t.Errorf("without raft.db: got error %v, want ErrDataDirDamaged", err)
 		}
+
 		if err := os.Remove(filepath.Join(g.DataDir("c3"), "member.json")); err != nil {
 			t.Fatal(err)
 		}
@@ -238,6 +247,7 @@ func TestChangedSettingsAreRejected(t *testing.T) {
 		waitSameCluster(t, g)
 		waitSavedSettings(t, g, "c3")
 		g.Stop("c3")
+
 		g.Settings.Partitions = 16
 		g.Settings.ReplicationFactor = 5
 		g.Application = "other"
@@ -253,6 +263,7 @@ func TestChangedSettingsAreRejected(t *testing.T) {
 		if strings.Contains(err.Error(), "replication-factor") {
 			t.Errorf("got error %v, want nothing about replication-factor, which counts only at the creation", err)
 		}
+
 		g.Settings.Partitions = 0
 		g.Application = ""
 		g.Start("c3")
@@ -278,12 +289,14 @@ func TestIgnoredFlagsAreLogged(t *testing.T) {
 		g.Start()
 		waitSameCluster(t, g)
 		g.Stop("c1")
+
 		for _, tc := range []struct{ factor, minInSync, want int }{{0, 0, 0}, {3, 2, 0}, {2, 0, 1}, {3, 1, 1}} {
 			var got warnings
 			config := g.Config("c1")
 			config.Settings.ReplicationFactor = tc.factor
 			config.Settings.MinInSync = tc.minInSync
 			config.Logger = slog.New(slog.NewTextHandler(&got, nil))
+
 			c, err := coordinator.Start(t.Context(), config)
 			if err != nil {
 				t.Fatal(err)

@@ -175,12 +175,14 @@ func TestFaultyCoordinatorGetsNoVote(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := startGrowingGroup(t, 1)
 				coordinatortest.WaitPlaced(t, g.join(""))
+
 				test.spoil(g)
 				g.startNew("c2")
 				g.change("add", "c2", "c2", http.StatusConflict, test.want)
 				if got := stateOf(t, g.Leader(), "c2"); got != "joining" {
 					t.Errorf("c2 is %q, want joining", got)
 				}
+
 				g.Stop("c2")
 				g.mustCommit()
 				g.change("remove", "c2", "", http.StatusOK, "")
@@ -278,15 +280,18 @@ func TestNodeRejectsOldDirectoryOfInitialMember(t *testing.T) {
 		synctest.Wait() // the file is written
 		_ = node.Close(t.Context())
 		g.Start("c1")
+
 		config := g.ClusterConfig("n1")
 		config.Coordinators = []string{coordinatortest.PeerAddr("c1")}
 		config.CoordinatorsFile = file
 		config.Protocol.ClusterID = node.Map().ClusterID
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
+
 		if _, err := cluster.Join(ctx, config); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("got error %v, want a node that waits", err)
 		}
+
 		g.waitStops("c1", "second group")
 		g.Start("c2", "c3")
 		g.join(file)
@@ -413,14 +418,17 @@ func TestMoveWaitsUntilAllCoordinatorsReachTheAddress(t *testing.T) {
 					return addr
 				}})
 			}
+
 			g.Start()
 			waitSameCluster(t, g.Group)
 			leader := g.Leader().ID()
 			followers := others(g.Group, leader)
 			moved := map[bool]string{true: leader, false: followers[0]}[movesLeader]
+
 			aliases.Store(leader, coordinatortest.PeerAddr(moved))
 			aliases.Store(followers[0], coordinatortest.PeerAddr(moved))
 			g.change("move", moved, "alias", http.StatusConflict, followers[1]+" do not reach each other")
+
 			aliases.Store(followers[1], coordinatortest.PeerAddr(moved))
 			g.change("move", moved, "alias", http.StatusOK, "")
 		})
@@ -435,6 +443,7 @@ func TestChangedFlagsMoveWholeGroup(t *testing.T) {
 		g.add("c2", "c3")
 		<-time.After(time.Second) // member.json follows the group at each tick
 		g.Stop(g.IDs...)
+
 		for _, id := range g.IDs {
 			g.hosts[id] = "new-" + id
 			g.initial[id] = coordinatortest.PeerAddr("new-" + id)
@@ -445,10 +454,13 @@ func TestChangedFlagsMoveWholeGroup(t *testing.T) {
 				t.Fatalf("got error %v, want one that names the members without an address", err)
 			}
 		}
+
 		g.Start()
 		g.mustCommit()
+
 		g.startNew("c4")
 		g.change("add", "c4", "c4", http.StatusConflict, "coordinators move c1 new-c1:7081")
+
 		for id, host := range g.hosts {
 			g.change("move", id, host, http.StatusOK, "")
 		}

@@ -37,6 +37,7 @@ func request(t *testing.T, c *coordinator.Coordinator, method, path, body string
 	if body != "" {
 		req.Header.Set("Content-Type", "application/json")
 	}
+
 	response, err := memnet.NewHTTPClient().Do(req)
 	if err != nil {
 		t.Fatal(err)
@@ -46,6 +47,7 @@ func request(t *testing.T, c *coordinator.Coordinator, method, path, body string
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	contentType := "application/json"
 	if response.StatusCode >= 400 {
 		contentType = "application/problem+json"
@@ -58,6 +60,7 @@ func request(t *testing.T, c *coordinator.Coordinator, method, path, body string
 			t.Errorf("%s %s: %d with %s %q, want %q", method, path, response.StatusCode, name, got, want)
 		}
 	}
+
 	switch v := into.(type) {
 	case *string:
 		*v = string(raw)
@@ -88,6 +91,7 @@ func sendCommand(t *testing.T, c *coordinator.Coordinator, operation, path, body
 	if operation != "" {
 		r.Header.Set(coordinator.OperationHeader, operation)
 	}
+
 	response, err := memnet.NewHTTPClient().Do(r)
 	if err != nil {
 		t.Fatal(err)
@@ -97,6 +101,7 @@ func sendCommand(t *testing.T, c *coordinator.Coordinator, operation, path, body
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	into := any(&result.AdminResult)
 	if response.StatusCode != http.StatusOK {
 		into = &result.problem

@@ -33,6 +33,7 @@ func TestHTTPBeforePlacement(t *testing.T) {
 		g := coordinatortest.New(t, 3)
 		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
 		g.Start("c1")
+
 		var p problem
 		if status := request(t, g.Coordinator("c1"), http.MethodGet, "/readyz", "", &p); status != http.StatusServiceUnavailable ||
 			!strings.Contains(p.Detail, "c2") {
@@ -41,6 +42,7 @@ func TestHTTPBeforePlacement(t *testing.T) {
 		if status := request(t, g.Coordinator("c1"), http.MethodGet, "/startupz", "", new(any)); status != http.StatusOK {
 			t.Errorf("/startupz without the others: got %d, want 200", status)
 		}
+
 		g.Start("c2", "c3")
 		for _, id := range g.IDs {
 			c := g.Coordinator(id)
@@ -125,6 +127,7 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 		g, leader := startUnreplicatedGroup(t)
 		n := join(t, g, 1, 1)
 		coordinatortest.Eventually(t, "the first placement", func() bool { return n.Map().Placed() && leader.Map().Placed() })
+
 		for _, test := range []struct {
 			method, path, body, code string
 			status                   int
@@ -165,11 +168,13 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 				t.Errorf("%s %s %s: got %d %+v, want %d %s", test.method, test.path, test.body, status, p, test.status, test.code)
 			}
 		}
+
 		var p problem
 		request(t, leader, http.MethodGet, "/v1/kv/k", "", &p)
 		if p.Code != "unavailable" || !strings.Contains(p.Detail, "node n1") {
 			t.Errorf("a request for a key: got %+v, want a problem that names the node that does not respond", p)
 		}
+
 		// None of them is in Raft's log, where it would stop all coordinators.
 		var result coordinator.AdminResult
 		if status := request(t, leader, http.MethodPost, "/v1/rebalance", `{"throttle":65536}`, &result); status != http.StatusOK ||
@@ -191,6 +196,7 @@ func sendRaw(t *testing.T, c *coordinator.Coordinator, method, path, host string
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}
+
 	response, err := memnet.NewHTTPClient().Do(r)
 	if err != nil {
 		t.Fatal(err)
@@ -202,6 +208,7 @@ func sendRaw(t *testing.T, c *coordinator.Coordinator, method, path, host string
 			t.Errorf("%s %s: %v", method, path, err)
 		}
 	}
+
 	if h := response.Header; h.Get("X-Content-Type-Options") != "nosniff" || h.Get("Holdfast-Coordinator") != c.ID() {
 		t.Errorf("%s %s: got headers %v, want nosniff and %s", method, path, h, c.ID())
 	}
@@ -220,6 +227,7 @@ func TestRoutesAreGuarded(t *testing.T) {
 			t.Helper()
 			return sendRaw(t, leader, method, path, host, headers...)
 		}
+
 		openapitest.CheckRoutes(t, "coordinators", leader.Handler().(chi.Routes))
 		routes := 0
 		err := chi.Walk(leader.Handler().(chi.Routes), func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
@@ -228,6 +236,7 @@ func TestRoutesAreGuarded(t *testing.T) {
 			}
 			routes++
 			path := strings.NewReplacer("{id}", "1", "{profile}", "goroutine", "*", "a").Replace(route)
+
 			if method == http.MethodGet {
 				get, _ := send(http.MethodGet, path, "")
 				if head, _ := send(http.MethodHead, path, ""); head.StatusCode != get.StatusCode {
@@ -242,16 +251,19 @@ func TestRoutesAreGuarded(t *testing.T) {
 					t.Errorf("%s %s with text: got %d %+v, want 400 because of the content type", method, path, r.StatusCode, p)
 				}
 			}
+
 			r, p := send(http.MethodPatch, path, "")
 			if r.StatusCode != http.StatusMethodNotAllowed || p.Code != "method-not-allowed" ||
 				!slices.Contains(strings.Split(r.Header.Get("Allow"), ", "), method) {
 				t.Errorf("PATCH %s: got %d %+v with Allow %q, want 405 with %s", path, r.StatusCode, p, r.Header.Get("Allow"), method)
 			}
+
 			if r, p := send(method, path, "evil.example"); r.StatusCode != http.StatusMisdirectedRequest || p.Code != "host-not-allowed" {
 				t.Errorf("%s %s for another host: got %d %+v, want 421 host-not-allowed", method, path, r.StatusCode, p)
 			}
 			return nil
 		})
+
 		if err != nil || routes < 20 {
 			t.Errorf("got %d routes and error %v, want at least 20", routes, err)
 		}
@@ -266,6 +278,7 @@ func TestConnectionsAreLimited(t *testing.T) {
 		g.Start()
 		leader := g.Leader()
 		follower := g.IDs[(slices.Index(g.IDs, leader.ID())+1)%len(g.IDs)]
+
 		const most = 938 // 15/16 of the limit
 		var conns []io.Closer
 		for n := 1; n <= most+1; n++ {
@@ -288,6 +301,7 @@ func TestConnectionsAreLimited(t *testing.T) {
 				return
 			}
 		}
+
 		t.Errorf("got no 429 on %d connections, want at most %d", most+1, most)
 	})
 }
@@ -305,6 +319,7 @@ func TestSecureCoordinator(t *testing.T) {
 		g := coordinatortest.New(t, 1)
 		g.Configure = func(c *coordinator.Config) { c.Certificates = server }
 		g.Start()
+
 		request := func(transport *http.Transport, expect string) (status int, body string, err error) {
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+g.Coordinator("c1").HTTPAddr()+"/livez", http.NoBody)
 			if err != nil {
@@ -319,11 +334,13 @@ func TestSecureCoordinator(t *testing.T) {
 			raw, err := io.ReadAll(response.Body)
 			return response.StatusCode, string(raw), err
 		}
+
 		http2 := &http.Transport{DialContext: memnet.DialHTTP, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}
 		defer http2.CloseIdleConnections()
 		if status, body, err := request(http2, "miracles"); status != http.StatusExpectationFailed || !strings.Contains(body, `"code":"expectation-failed"`) {
 			t.Errorf("unknown expectation: got %d %s, %v, want 417", status, body, err)
 		}
+
 		http1 := &http.Transport{DialTLSContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
 			raw, err := memnet.DialHTTP(ctx, "tcp", addr)
 			if err != nil {
@@ -335,6 +352,7 @@ func TestSecureCoordinator(t *testing.T) {
 		if status, body, err := request(http1, ""); status != http.StatusOK {
 			t.Errorf("valid certificate: got %d %s, %v, want 200", status, body, err)
 		}
+
 		server.SetRevocations(revokedAdmin{})
 		// An error means that the connection has just closed.
 		if status, body, err := request(http1, ""); err == nil &&
@@ -351,6 +369,7 @@ func openCertificates(t *testing.T, user string) (server, client *certs.Store) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	open := func(role certs.Role, name string) *certs.Store {
 		dir := t.TempDir()
 		if _, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: role, Name: name}, nil, time.Hour, false); err != nil {
@@ -363,6 +382,7 @@ func openCertificates(t *testing.T, user string) (server, client *certs.Store) {
 		t.Cleanup(s.Close)
 		return s
 	}
+
 	return open(certs.Coordinator, "c1"), open(certs.Client, user)
 }
 
@@ -375,6 +395,7 @@ func TestSecondStartKeepsRevocations(t *testing.T) {
 		g.Configure = func(c *coordinator.Config) { c.Certificates = server }
 		g.Start()
 		leader := g.Leader()
+
 		isAccepted := func() bool {
 			transport := &http.Transport{DisableKeepAlives: true, DialTLSContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
 				raw, err := memnet.DialHTTP(ctx, "tcp", addr)
@@ -394,9 +415,11 @@ func TestSecondStartKeepsRevocations(t *testing.T) {
 			defer response.Body.Close()
 			return response.StatusCode == http.StatusOK
 		}
+
 		if !isAccepted() {
 			t.Fatal("a valid certificate is rejected")
 		}
+
 		changePolicy(t, leader, "/v1/certificates/revoke", `{"subject":"client/alice"}`)
 		if _, err := g.TryStart("c1"); !errors.Is(err, certs.ErrInUse) {
 			t.Errorf("second start: got %v, want %v", err, certs.ErrInUse)
@@ -404,6 +427,7 @@ func TestSecondStartKeepsRevocations(t *testing.T) {
 		if isAccepted() {
 			t.Error("after the second start, a revoked certificate is accepted")
 		}
+
 		g.Stop("c1")
 		g.Start() // the first coordinator has released the certificates
 	})

@@ -30,6 +30,7 @@ func wantRejected(t *testing.T, c cluster.Config, want string) *cluster.Rejected
 			}
 		}
 	}
+
 	if joined, err := cluster.Join(ctx, c); err == nil {
 		_ = joined.Close(t.Context())
 		t.Fatalf("the node joined, want a rejection with %q", want)
@@ -107,11 +108,13 @@ func TestOperatorChoosesHistory(t *testing.T) {
 		g, leader := startUnreplicatedGroup(t)
 		first := mustJoin(t, nodeConfig(g, 1, newIncarnation(1, 11), partition.Incarnation{}))
 		_ = first.Close(t.Context())
+
 		var p problem
 		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", "", &p); status != http.StatusConflict ||
 			!strings.Contains(p.Detail, "start the node with the right data directory") {
 			t.Fatalf("recover node without a rejected incarnation: got %d %+v, want 409", status, p)
 		}
+
 		rejected := wantRejected(t, nodeConfig(g, 1, newIncarnation(2, 88), newIncarnation(1, 77)), "holdfast recover node n1")
 		if rejected.HighestIncarnation != 2 {
 			t.Errorf("got highest incarnation %d, want 2", rejected.HighestIncarnation)
@@ -119,11 +122,13 @@ func TestOperatorChoosesHistory(t *testing.T) {
 		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", `{"store_id":"0000000000000009"}`, &p); status != http.StatusConflict {
 			t.Fatalf("recover node with an unknown store: got %d, want 409", status)
 		}
+
 		var result coordinator.AdminResult
 		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start",
 			`{"store_id":"0000000000000065"}`, &result); status != http.StatusOK || !result.Done {
 			t.Fatalf("recover node: got %d %+v, want it done", status, result)
 		}
+
 		chosen := mustJoin(t, nodeConfig(g, 1, newIncarnation(rejected.HighestIncarnation+1, 99), newIncarnation(1, 77), newIncarnation(2, 88)))
 		other := nodeConfig(g, 1, newIncarnation(2, 55), newIncarnation(1, 11))
 		wantRejected(t, other, "runs at n1:1, or on a copy") // it has the same address, as a cloned machine does
@@ -141,6 +146,7 @@ func TestDuplicateRejectionWritesNothing(t *testing.T) {
 		coordinatortest.Eventually(t, "the first placement", func() bool { return leader.Map().Placed() })
 		_ = first.Close(t.Context())
 		<-time.After(10 * time.Second)
+
 		moved := nodeConfig(g, 1, newIncarnation(2, 22), newIncarnation(1, 11))
 		moved.PeerAddr = "elsewhere:1"
 		// A map's version is the index of its entry. Probes of the disk are entries too.
@@ -149,6 +155,7 @@ func TestDuplicateRejectionWritesNothing(t *testing.T) {
 			wait()
 			return sendCommand(t, leader, "", "/v1/rebalance", `{"paused":false}`).Version - before
 		}
+
 		idle := entriesDuring(func() { <-time.After(time.Minute) })
 		waiting := entriesDuring(func() {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -157,6 +164,7 @@ func TestDuplicateRejectionWritesNothing(t *testing.T) {
 				t.Fatalf("got error %v, want that the node waits", err)
 			}
 		})
+
 		const commands, entriesPerCommand = 4, 2 // a barrier follows each command
 		if waiting > idle+commands*entriesPerCommand {
 			t.Errorf("got %d entries in a minute, and %d without the node", waiting, idle)

@@ -57,14 +57,17 @@ func TestEmptiedCoordinatorIsReplaced(t *testing.T) {
 		followers := others(g, g.Leader().ID())
 		lost := followers[0]
 		other := followers[1]
+
 		if status, body := changeVoter(t, g, lost, "add"); status != http.StatusConflict || !strings.Contains(body, "a member already") {
 			t.Errorf("add a voter: got %d %s, want 409 because it is a member", status, body)
 		}
+
 		g.Stop(lost)
 		g.RemoveDataDir(lost)
 		if status, body := changeVoter(t, g, lost, "replace"); status != http.StatusConflict || !strings.Contains(body, "start it there") {
 			t.Errorf("replace a coordinator that does not run: got %d %s, want 409", status, body)
 		}
+
 		g.Start(lost)
 		waitEmptied(t, g, lost)
 		coordinatortest.Eventually(t, lost+" to count as empty", func() bool { return stateOf(t, g.Leader(), lost) == "empty" })
@@ -72,11 +75,13 @@ func TestEmptiedCoordinatorIsReplaced(t *testing.T) {
 		if last := lastEventOf(t, g, lost); last.Code != "coordinator-down" {
 			t.Errorf("the last event of %s is %+v, want that it is down", lost, last)
 		}
+
 		mustChangeVoter(t, g, lost, "replace")
 		mustChangeVoter(t, g, lost, "replace") // nothing is left to do
 		coordinatortest.Eventually(t, lost+" to have the map", func() bool {
 			return g.Coordinator(lost).Map().Version > 0 && g.Coordinator(lost).Map().Version == g.Leader().Map().Version
 		})
+
 		g.Stop(other)
 		join(t, g, 1, 1) // the remaining two must both commit this
 		g.Start(other)
@@ -123,6 +128,7 @@ func TestInterruptedReplacementIsCompleted(t *testing.T) {
 		g := startGrowingGroup(t, 3)
 		lost := others(g.Group, g.Leader().ID())[0]
 		other := others(g.Group, g.Leader().ID())[1]
+
 		for _, interrupt := range []func(){
 			func() { g.change("remove", lost, "", http.StatusOK, "") },
 			func() {
@@ -169,12 +175,14 @@ func TestCoordinatorIsNotRemovedWithoutMajority(t *testing.T) {
 		g.Start()
 		leader := g.Leader()
 		followers := others(g, leader.ID())
+
 		g.Stop(followers[0])
 		coordinatortest.Eventually(t, followers[0]+" to be unreachable", func() bool { return stateOf(t, leader, followers[0]) == "unreachable" })
 		if o := sendCommand(t, leader, "remove-1", "/v1/coordinators/"+followers[1]+"/remove", ""); o.status != http.StatusConflict ||
 			!strings.Contains(o.Detail, "want a majority") {
 			t.Errorf("got %+v, want 409 because too few would remain", o)
 		}
+
 		if o := sendCommand(t, leader, "pause-1", "/v1/rebalance", `{"paused":true}`); o.status != http.StatusOK {
 			t.Errorf("a command after the rejection: got %+v, want 200", o)
 		}
@@ -192,6 +200,7 @@ func TestStartRightAfterRemoval(t *testing.T) {
 		g.Start()
 		leader := g.Leader()
 		lost := others(g, leader.ID())[0]
+
 		for round := range 3 {
 			g.Stop(lost)
 			g.RemoveDataDir(lost)
@@ -199,6 +208,7 @@ func TestStartRightAfterRemoval(t *testing.T) {
 			if o := sendCommand(t, leader, fmt.Sprint("remove-", round), "/v1/coordinators/"+lost+"/remove", ""); o.status != http.StatusOK {
 				t.Fatalf("remove: got %+v, want 200", o)
 			}
+
 			if _, err := g.TryStart(lost); err != nil {
 				t.Fatal(err)
 			}
@@ -219,12 +229,14 @@ func TestRetriedRemovalIsNotAppliedAgain(t *testing.T) {
 		leader := g.Leader()
 		lost := others(g, leader.ID())[0]
 		path := "/v1/coordinators/" + lost
+
 		g.Stop(lost)
 		g.RemoveDataDir(lost)
 		removed := sendCommand(t, leader, "remove-1", path+"/remove", "")
 		if removed.status != http.StatusOK {
 			t.Fatalf("remove: got %+v, want 200", removed)
 		}
+
 		if _, err := g.TryStart(lost); err != nil {
 			t.Fatal(err)
 		}
@@ -232,6 +244,7 @@ func TestRetriedRemovalIsNotAppliedAgain(t *testing.T) {
 		if added.status != http.StatusOK {
 			t.Fatalf("add: got %+v, want 200", added)
 		}
+
 		for _, id := range g.IDs {
 			coordinatortest.Eventually(t, id+" to know the leader", func() bool { return g.Coordinator(id).Leader() == leader.ID() })
 			for operation, want := range map[string]commandResult{"remove-1": removed, "add-1": added} {
@@ -242,6 +255,7 @@ func TestRetriedRemovalIsNotAppliedAgain(t *testing.T) {
 				}
 			}
 		}
+
 		if got := stateOf(t, leader, lost); got != "follower" {
 			t.Errorf("%s is %q, want that it was not removed again", lost, got)
 		}
@@ -258,11 +272,13 @@ func TestInterruptedRemovalIsCompleted(t *testing.T) {
 		leader := g.Leader()
 		followers := others(g, leader.ID())
 		path := "/v1/coordinators/" + followers[0] + "/remove"
+
 		g.Stop(followers[0])
 		g.Network.CutBoth(leader.ID(), followers[1])
 		if o := sendCommand(t, leader, "remove-1", path+"?timeout=200ms", ""); o.status != http.StatusGatewayTimeout {
 			t.Errorf("got %+v, want 504", o)
 		}
+
 		g.Heal()
 		var first commandResult
 		coordinatortest.Eventually(t, "the removal's result", func() bool {
@@ -272,6 +288,7 @@ func TestInterruptedRemovalIsCompleted(t *testing.T) {
 		if got := sendCommand(t, leader, "remove-1", path, ""); got.AdminResult != first.AdminResult {
 			t.Errorf("retried: got %+v, want %+v", got, first)
 		}
+
 		if o := sendCommand(t, leader, "remove-2", path, ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "not a member") {
 			t.Errorf("another removal: got %+v, want 409 because it was already removed", o)
 		}
@@ -289,10 +306,12 @@ func TestInterruptedRemovalIsCheckedAgain(t *testing.T) {
 		leader := g.Leader()
 		followers := others(g, leader.ID())
 		path := "/v1/coordinators/" + followers[0] + "/remove"
+
 		isolate(g, leader.ID()) // its links still count as connected
 		if o := sendCommand(t, leader, "remove-1", path+"?timeout=200ms", ""); o.status != http.StatusGatewayTimeout {
 			t.Errorf("got %+v, want 504", o)
 		}
+
 		g.Disk(followers[1]).Stall() // it stays connected
 		g.Heal()
 		if o := sendCommand(t, leader, "remove-1", path+"?timeout=20s", ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "want a majority") {

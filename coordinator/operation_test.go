@@ -54,6 +54,7 @@ func TestCommandAppliedAfterTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupWithNodes(t, 4, slowElections)
 		leader := g.Leader()
+
 		isolate(g, leader.ID())
 		begin := time.Now()
 		o := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain?timeout=150ms", "")
@@ -62,12 +63,14 @@ func TestCommandAppliedAfterTimeout(t *testing.T) {
 		}
 		wantQuick(t, begin)
 		wantMembership(t, leader, partition.Active)
+
 		g.Heal()
 		coordinatortest.Eventually(t, "the drain to be applied", func() bool { return membershipOf(leader, "n4") == partition.Draining })
 		first := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain", "")
 		if first.status != http.StatusOK || first.Membership != partition.Draining || !first.Done || first.AdminResult.Operation != "drain-1" {
 			t.Errorf("got %+v, want the result of drain-1", first)
 		}
+
 		if o := sendCommand(t, leader, "", "/v1/nodes/n4/undrain", ""); o.status != http.StatusOK || o.operation == "" {
 			t.Errorf("undrain without an operation ID: got %+v, want 200 with a random ID", o)
 		}
@@ -108,9 +111,11 @@ func TestForwardedRequestKeepsTimeout(t *testing.T) {
 		if other == leader.ID() {
 			other = g.IDs[1]
 		}
+
 		node := protocol.Handshake{Role: protocol.RoleNode, Name: "n9", Store: 9}
 		register := protocol.Encode(protocol.Register{Node: partition.Node{ID: "n9", Store: 9, PeerAddr: "n9:1", HTTPAddr: "n9:2", Weight: 100}})
 		drain := protocol.Encode(protocol.AdminRequest{Action: protocol.ActionDrain, Node: "n4", Operation: "drain-1"})
+
 		begin := time.Now()
 		for _, test := range []struct {
 			sender  protocol.Handshake
@@ -191,6 +196,7 @@ func TestConcurrentCommandsAreBothApplied(t *testing.T) {
 		leader := g.Leader()
 		for i := range 20 {
 			sendCommand(t, leader, "", "/v1/nodes/n4/undrain", "")
+
 			var wg sync.WaitGroup
 			var drain, setWeight commandResult
 			weight := partition.Weight(i%2) + 0.5
@@ -199,6 +205,7 @@ func TestConcurrentCommandsAreBothApplied(t *testing.T) {
 				setWeight = sendCommand(t, leader, "", "/v1/nodes/n4/weight", fmt.Sprintf(`{"weight": %v}`, weight))
 			})
 			wg.Wait()
+
 			n, _ := leader.Map().Node("n4")
 			if drain.status != http.StatusOK || setWeight.status != http.StatusOK || n.Membership != partition.Draining || n.Weight != weight {
 				t.Fatalf("got status %d and %d, n4 %v with weight %v; want 200 and 200, draining with weight %v",
@@ -215,11 +222,13 @@ func TestRejectionIsRecorded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupWithNodes(t, 3)
 		leader := g.Leader()
+
 		rejected := sendCommand(t, leader, "drain-1", "/v1/nodes/n3/drain", "")
 		if rejected.status != http.StatusConflict || !strings.Contains(rejected.Detail, "too few other nodes") {
 			t.Errorf("drain one of three nodes: got %+v, want 409 because too few others are left", rejected)
 		}
 		unknown := sendCommand(t, leader, "drain-9", "/v1/nodes/n9/drain", "")
+
 		join(t, g, 4, 1)
 		for operation, want := range map[string]commandResult{"drain-1": rejected, "drain-9": unknown} {
 			node := map[string]string{"drain-1": "n3", "drain-9": "n9"}[operation]
@@ -227,6 +236,7 @@ func TestRejectionIsRecorded(t *testing.T) {
 				t.Errorf("retried %s: got %+v, want %+v", operation, got, want)
 			}
 		}
+
 		if o := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain", ""); o.status != http.StatusUnprocessableEntity || o.Code != "operation-id-reused" {
 			t.Errorf("another command with the ID: got %+v, want 422 operation-id-reused", o)
 		}
@@ -234,6 +244,7 @@ func TestRejectionIsRecorded(t *testing.T) {
 		if got := membershipOf(leader, "n3"); got != partition.Active {
 			t.Errorf("n3 is %v, want active", got)
 		}
+
 		for _, bad := range []struct{ operation, query string }{
 			{"a b", ""}, {strings.Repeat("x", 65), ""}, {"", "?timeout=0s"}, {"", "?timeout=2m"}, {"", "?timeout=soon"}, {"", "?wait=1s"},
 		} {
@@ -252,10 +263,12 @@ func TestRemovalIsForPreviewedIncarnation(t *testing.T) {
 		g := startGroupWithNodes(t, 3)
 		leader := g.Leader()
 		n4 := join(t, g, 4, 1)
+
 		preview := sendCommand(t, leader, "remove-1", "/v1/nodes/n4/remove", `{"lost": true}`)
 		if preview.status != http.StatusOK || preview.Done || preview.Incarnation != 1 || preview.MayLose == "" {
 			t.Fatalf("got %+v, want a preview for incarnation 1", preview)
 		}
+
 		_ = n4.Close(t.Context())
 		join(t, g, 4, 2)
 		confirm := `{"lost": true, "confirm": true, "incarnation": 1}`
@@ -266,11 +279,13 @@ func TestRemovalIsForPreviewedIncarnation(t *testing.T) {
 		if _, known := leader.Map().Node("n4"); !known {
 			t.Fatal("n4 was removed")
 		}
+
 		confirm = `{"lost": true, "confirm": true, "incarnation": 2}`
 		first := sendCommand(t, leader, "remove-2", "/v1/nodes/n4/remove", confirm)
 		if first.status != http.StatusOK || !first.Done {
 			t.Fatalf("got %+v, want it done", first)
 		}
+
 		// A caller that retries the command asks for a preview first. It gets the result.
 		if got := sendCommand(t, leader, "remove-2", "/v1/nodes/n4/remove", `{"lost": true}`); got != first {
 			t.Errorf("retried: got %+v, want %+v", got, first)

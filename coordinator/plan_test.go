@@ -24,6 +24,7 @@ func TestPlanAvoidsSlowAndStuckNodes(t *testing.T) {
 		g.Start()
 		leader := g.Leader()
 		coordinatortest.WaitPlaced(t, join(t, g, 1, 1))
+
 		pause := func(paused string) {
 			t.Helper()
 			if r := sendCommand(t, leader, "", "/v1/rebalance", `{"paused":`+paused+`}`); r.status != http.StatusOK {
@@ -40,6 +41,7 @@ func TestPlanAvoidsSlowAndStuckNodes(t *testing.T) {
 				})
 			}
 		}
+
 		pause("true")
 		var isSlow atomic.Bool
 		n2 := nodeConfig(g, 2, numbered(1), numbered(0)) // it never copies anything
@@ -56,6 +58,7 @@ func TestPlanAvoidsSlowAndStuckNodes(t *testing.T) {
 		}
 		joined.Store(mustJoin(t, n2))
 		wantPlan("moves to the new node", true)
+
 		isSlow.Store(true)
 		wantPlan("no move to the slow node", false)
 		isSlow.Store(false)

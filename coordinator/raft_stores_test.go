@@ -60,6 +60,7 @@ func TestCoordinatorStopsWhenDiskFails(t *testing.T) {
 				g.Start()
 				waitSameCluster(t, g)
 				leader := g.Leader()
+
 				disk, _ := disks.Load(leader.ID())
 				fail(disk.(*failingStores))
 				isolate(g, leader.ID()) // the next leader has a new term and a new entry
@@ -69,6 +70,7 @@ func TestCoordinatorStopsWhenDiskFails(t *testing.T) {
 				if err := leader.Err(); !errors.Is(err, syscall.EIO) {
 					t.Errorf("got error %v, want EIO", err)
 				}
+
 				g.Stop(leader.ID())
 				g.Start(leader.ID())
 				coordinatortest.Eventually(t, "the coordinator to follow", func() bool {
@@ -87,6 +89,7 @@ func TestCoordinatorDoesNotStartOnFailingDisk(t *testing.T) {
 		g.Start()
 		g.Leader()
 		g.Stop(g.IDs...)
+
 		g.Configure = func(c *coordinator.Config) {
 			c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
 				disk := &failingStores{LogStore: s.Log, StableStore: s.Stable}
@@ -114,12 +117,14 @@ func TestCoordinatorRestartsFromSnapshot(t *testing.T) {
 				return s
 			}
 		}
+
 		g.Start()
 		before := g.Leader().Map()
 		coordinatortest.Eventually(t, "a snapshot", func() bool {
 			list, err := stores.Snapshots.List()
 			return err == nil && len(list) > 0
 		})
+
 		g.Stop(g.IDs...)
 		g.Start()
 		if after := g.Leader().Map(); after.ClusterID != before.ClusterID || after.Version < before.Version {

@@ -28,6 +28,7 @@ func TestRecoverPartitions(t *testing.T) {
 		n1 := join(t, g, 1, 1)
 		n2 := join(t, g, 2, 1)
 		coordinatortest.Eventually(t, "the first placement", func() bool { return n1.Map().Placed() && n2.Map().Placed() })
+
 		_ = n1.Close(t.Context())
 		coordinatortest.Eventually(t, "n1 to be removed from partition 0", func() bool {
 			c, _ := n2.Map().Partition(0)
@@ -40,11 +41,13 @@ func TestRecoverPartitions(t *testing.T) {
 			replicas = append(replicas, cluster.StoredReplica{Partition: c.ID, Epoch: 1, Lineage: c.Lineage})
 		}
 		back := join(t, g, 1, 2, replicas...)
+
 		var p problem
 		if status := request(t, follower, http.MethodPost, "/v1/recover", `{"partition":0}`, &p); status != http.StatusConflict ||
 			!strings.Contains(p.Detail, "live primary") {
 			t.Errorf("while n2 is live: got %d %+v, want 409 because of the live primary", status, p)
 		}
+
 		_ = n2.Close(t.Context())
 		var r coordinator.PartitionRecovery
 		coordinatortest.Eventually(t, "n2 to be suspected", func() bool {
@@ -54,6 +57,7 @@ func TestRecoverPartitions(t *testing.T) {
 			t.Errorf("recover: got %+v, want n1 without loss", r)
 		}
 		coordinatortest.Eventually(t, "n1 to be primary of partition 0", func() bool { return back.Map().Partitions[0].Primary == "n1" })
+
 		checkUnsafeRecovery(t, follower, back)
 		checkOverrides(t, leader)
 
@@ -79,6 +83,7 @@ func checkUnsafeRecovery(t *testing.T, c *coordinator.Coordinator, n1 *cluster.C
 		r.Done || r.MayLose == "" || r.Next == "" {
 		t.Errorf("recover partition --allow-data-loss: got %d %+v, want a preview", status, r)
 	}
+
 	if status := request(t, c, http.MethodPost, "/v1/unsafe-recover", `{"partition":1,"node":"n1","confirm":true}`, &r); status != http.StatusOK || !r.Done {
 		t.Errorf("confirmed recover partition --allow-data-loss: got %d %+v, want it done", status, r)
 	}
@@ -86,6 +91,7 @@ func checkUnsafeRecovery(t *testing.T, c *coordinator.Coordinator, n1 *cluster.C
 	if after := n1.Map().Partitions[1]; before.Primary == "n1" || after.Lineage == before.Lineage {
 		t.Errorf("recover partition --allow-data-loss: got %+v from %+v, want another primary and lineage", after, before)
 	}
+
 	var p problem
 	if status := request(t, c, http.MethodPost, "/v1/unsafe-recover", `{"partition":1,"node":"n9"}`, &p); status != http.StatusConflict {
 		t.Errorf("recover partition --allow-data-loss on an unknown node: got %d %+v, want 409", status, p)
@@ -136,6 +142,7 @@ func TestDivergedCoordinatorsAreRecreated(t *testing.T) {
 				return s
 			}
 		})
+
 		leader := g.Leader()
 		statusHas := func(code string) bool {
 			var status string

@@ -34,6 +34,7 @@ func testReplacedDirectory(t *testing.T, replacements int) {
 	followers := others(g, leader)
 	replaced := followers[0]
 	behind := followers[1]
+
 	old := ""
 	for range replacements {
 		waitSavedSettings(t, g, replaced)
@@ -47,10 +48,13 @@ func testReplacedDirectory(t *testing.T, replacements int) {
 		g.Start(replaced)
 		mustChangeVoter(t, g, replaced, "add")
 	}
+
 	g.Stop(behind)
 	coordinatortest.Eventually(t, "a change without "+behind, func() bool {
 		return sendCommand(t, g.Leader(behind), "", "/v1/rebalance", `{"paused":true}`).status == http.StatusOK
 	})
+
+	// A replaced directory returns. With its vote, the coordinator that missed the change could lead.
 	g.Stop(leader, replaced)
 	g.RemoveDataDir(replaced)
 	if err := os.CopyFS(g.DataDir(replaced), os.DirFS(old)); err != nil {
@@ -61,10 +65,12 @@ func testReplacedDirectory(t *testing.T, replacements int) {
 	if got := g.Coordinator(behind).Leader(); got != "" {
 		t.Fatalf("%s leads with the vote of the replaced directory", got)
 	}
+
 	g.Start(leader)
 	if !g.Leader(replaced).Map().Rebalance.Paused {
 		t.Error("the acknowledged change is lost")
 	}
+
 	<-g.Coordinator(replaced).Done()
 	if err := g.Coordinator(replaced).Err(); err == nil || !strings.Contains(err.Error(), "was replaced") {
 		t.Errorf("got error %v, want one that says that the directory was replaced", err)

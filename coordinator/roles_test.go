@@ -20,6 +20,7 @@ func TestRequestsNeedTheirRole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupWithNodes(t, 4, slowElections)
 		leader := g.Leader()
+
 		own := newIncarnation(1, 5)
 		node := protocol.Handshake{Role: protocol.RoleNode, Name: "n9", Store: 9, Incarnation: own}
 		follower := protocol.Handshake{Role: protocol.RoleFollower, Name: "n9", Store: 9, Incarnation: own}
@@ -50,6 +51,7 @@ func TestRequestsNeedTheirRole(t *testing.T) {
 		forwarded := func(m protocol.Message) protocol.Message {
 			return protocol.ForwardedRequest{Timeout: coordinatortest.Timeout, Request: protocol.Encode(m)}
 		}
+
 		for name, test := range map[string]struct {
 			sender  protocol.Handshake
 			request protocol.Message
@@ -124,6 +126,7 @@ func TestFollowerCannotFreezeMap(t *testing.T) {
 			request(t, leader, http.MethodGet, "/v1/recover-map", "", &m)
 			return m.Frozen
 		}
+
 		for _, test := range []struct {
 			role   protocol.Role
 			freeze bool
@@ -147,6 +150,7 @@ func TestFollowerCannotFreezeMap(t *testing.T) {
 				}
 				return k
 			}
+
 			follow(partition.Stamp{Version: 1 << 40, History: 5})
 			later := follow(partition.Stamp{})
 			coordinatortest.Eventually(t, "the leader to look at the followers' maps, or a frozen map", func() bool { return later.n.Load() > 3 || isFrozen() })
@@ -164,12 +168,14 @@ func TestRejectionDoesNotNameCluster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupWithNodes(t, 4, slowElections)
+
 		failed := make(chan error, 100)
 		link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
 			Handshake:   protocol.Handshake{Role: protocol.RoleNode, Name: "n9", ClusterID: "guess", ClusterVersions: ownClusterVersions}.Encode,
 			OnDialError: func(err error) { failed <- err },
 		})
 		defer link.Close()
+
 		select {
 		case err := <-failed:
 			if own := g.Leader().Map().ClusterID; own == "" || !strings.Contains(err.Error(), "another cluster") || strings.Contains(err.Error(), own) {

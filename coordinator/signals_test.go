@@ -29,6 +29,7 @@ func TestSignalsAreNotCaught(t *testing.T) {
 		<-time.After(coordinatortest.Timeout) // the signal terminates the process first
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 	defer cancel()
 	child := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestSignalsAreNotCaught$") //nolint:gosec // this test's own binary
@@ -40,9 +41,11 @@ func TestSignalsAreNotCaught(t *testing.T) {
 	if err := child.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	if line, err := bufio.NewReader(out).ReadString('\n'); err != nil || line != "ready\n" {
 		t.Errorf("got %q from the process, %v, want ready", line, err)
 	}
+
 	if err := child.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Error(err)
 	}

@@ -54,6 +54,7 @@ func TestWrongConfiguration(t *testing.T) {
 				right := embedded(t, 1)
 				wrong := right
 				test.spoil(t, &wrong)
+
 				_, err := coordinator.Start(t.Context(), wrong)
 				if err == nil {
 					t.Fatal("got no error")
@@ -63,6 +64,7 @@ func TestWrongConfiguration(t *testing.T) {
 						t.Errorf("got error %v, want %q in it", err, part)
 					}
 				}
+
 				c, err := coordinator.Start(t.Context(), right)
 				if err != nil {
 					t.Fatal(err)
@@ -102,14 +104,17 @@ func TestCoordinatorsShareRegistry(t *testing.T) {
 			}
 			return err
 		}
+
 		for id, want := range map[string]bool{"c1": true, "c2": true} {
 			if err := start(id); (err == nil) != want {
 				t.Errorf("%s: got error %v", id, err)
 			}
 		}
+
 		if err := start("c1"); err == nil || !strings.Contains(err.Error(), "Registerer of its own") {
 			t.Errorf("a second c1: got error %v, want one that says what to do", err)
 		}
+
 		families, err := registry.Gather()
 		if err != nil {
 			t.Fatal(err)
@@ -152,6 +157,7 @@ func TestDirectoryOfOtherClusterIsRejected(t *testing.T) {
 			waitSavedSettings(t, group, "c3")
 			group.Stop("c3")
 		}
+
 		g.Configure = func(c *coordinator.Config) { c.DataDir = other.DataDir("c3") }
 		c, err := g.TryStart("c3")
 		if err != nil {
@@ -162,6 +168,7 @@ func TestDirectoryOfOtherClusterIsRejected(t *testing.T) {
 		case <-time.After(coordinatortest.Timeout):
 			t.Fatalf("the coordinator does not stop; Ready returns %v", c.Ready())
 		}
+
 		if err := c.Err(); err == nil || !strings.Contains(err.Error(), other.DataDir("c3")) || !strings.Contains(err.Error(), "c1, c2 belong to another one") {
 			t.Errorf("got error %v, want one that names the directory and the other coordinators", err)
 		}

@@ -20,6 +20,7 @@ func TestZoneFailsOverAlmostAsFastAsNode(t *testing.T) {
 		g.Settings = partition.Settings{Partitions: 64, ReplicationFactor: 3, ExpectNodes: nodes}
 		g.Start()
 		leader := g.Leader()
+
 		var failing []partition.NodeID
 		for n := range nodes {
 			c := nodeConfig(g, n, numbered(1), numbered(0))

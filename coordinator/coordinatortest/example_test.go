@@ -101,6 +101,7 @@ func TestFailover(t *testing.T) {
 				return s.replicate(w, s.all())
 			})
 		}
+
 		var primary, secondary *server
 		coordinatortest.Eventually(t, "both servers to know their roles", func() bool {
 			for _, s := range servers {
@@ -114,6 +115,7 @@ func TestFailover(t *testing.T) {
 			}
 			return primary != nil && secondary != nil
 		})
+
 		if err := primary.put(t.Context(), "greeting", "hello"); err != nil {
 			t.Fatal(err)
 		}

@@ -49,6 +49,7 @@ func TestCutOffPrimaryIsReplaced(t *testing.T) {
 					t.Error("the connection closed, want it to stay open")
 				}
 				coordinatortest.WaitPrimary(t, "key", secondary)
+
 				g.Heal()
 				coordinatortest.WaitPrimary(t, "key", secondary, primary)
 			})
@@ -64,6 +65,7 @@ func TestServerThatReceivesNothingStaysPrimary(t *testing.T) {
 		g, primary, secondary := startTwoServers(t)
 		g.CutOff(string(primary.NodeID()), coordinatortest.Receiving)
 		old := primary.Map().Version
+
 		third, err := cluster.Join(t.Context(), g.ClusterConfig("n3"))
 		if err != nil {
 			t.Fatal(err)
@@ -76,6 +78,7 @@ func TestServerThatReceivesNothingStaysPrimary(t *testing.T) {
 		if got := primary.Map().Version; got != old {
 			t.Errorf("the server has received version %d, want it to keep %d", got, old)
 		}
+
 		g.Heal()
 		coordinatortest.Eventually(t, "the server to see n3", func() bool { return len(primary.Map().Nodes) == 3 })
 	})
@@ -100,6 +103,7 @@ func TestDiskFaults(t *testing.T) {
 		g := coordinatortest.New(t, 3)
 		g.Start()
 		first := g.Leader()
+
 		g.Disk(first.ID()).Stall()
 		second := g.Leader(first.ID())
 		g.Disk(first.ID()).Repair()
@@ -115,10 +119,12 @@ func TestDiskFaults(t *testing.T) {
 		if err := second.Err(); !errors.Is(err, syscall.EIO) {
 			t.Errorf("got error %v, want EIO", err)
 		}
+
 		g.Stop(second.ID())
 		if _, err := g.TryStart(second.ID()); !errors.Is(err, syscall.EIO) {
 			t.Errorf("start on a failing disk: got error %v, want EIO", err)
 		}
+
 		g.Disk(second.ID()).Repair()
 		g.Start(second.ID())
 		coordinatortest.Eventually(t, "the coordinator to follow", func() bool { return g.Coordinator(second.ID()).Leader() != "" })

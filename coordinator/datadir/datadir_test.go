@@ -14,6 +14,7 @@ func TestPrepareRejectsDirectoryOfAnotherServer(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, string(owner)), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		for kind := range owners {
 			err := Prepare(dir, kind)
 			if kind == owner && err != nil {
@@ -24,6 +25,7 @@ func TestPrepareRejectsDirectoryOfAnotherServer(t *testing.T) {
 			}
 		}
 	}
+
 	for _, dir := range []string{t.TempDir(), filepath.Join(t.TempDir(), "absent")} {
 		if err := Prepare(dir, Node); err != nil {
 			t.Errorf("empty or absent directory: %v", err)

@@ -10,6 +10,7 @@ func FuzzDecodeJSON(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var got struct{ Value []byte }
 		_ = DecodeJSON(b, &got)
+
 		b = b[:min(len(b), 64)]
 		whole, err := EncodeJSON(struct{ Value []byte }{b})
 		if err != nil {
@@ -18,6 +19,7 @@ func FuzzDecodeJSON(f *testing.F) {
 		if err := DecodeJSON(whole, &got); err != nil || !bytes.Equal(got.Value, b) {
 			t.Fatalf("got %q and error %v, want %q", got.Value, err, b)
 		}
+
 		for bit := range 8 * len(whole) {
 			flipped := bytes.Clone(whole)
 			flipped[bit/8] ^= 1 << (bit % 8)

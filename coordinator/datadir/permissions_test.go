@@ -22,6 +22,7 @@ func TestDirectoriesAreClosedToOtherUsers(t *testing.T) {
 		if err := os.Chmod(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
+
 		Restrict(dir, slog.New(slog.DiscardHandler))
 		if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != want {
 			t.Errorf("directory with %q: got mode %v, %v, want %v", content, info.Mode(), err, want)

@@ -32,6 +32,7 @@ func TestOnlyCurrentCoordinatorRemovesAddresses(t *testing.T) {
 		c.config.AcceptedMapVersion = test.accepted
 		c.announced.Store(&[]knownCoordinator{c2})
 		test.keepalive.Coordinators = []protocol.CoordinatorAddrs{{ID: c1.ID, PeerAddr: c1.PeerAddr}}
+
 		for range 2 {
 			c.updateMembers(&test.keepalive)
 			if !slices.Equal(c.group(), test.want) {

@@ -41,10 +41,12 @@ func TestOlderMapIsIgnored(t *testing.T) {
 	if len(conn.bodies) != 0 {
 		t.Errorf("got %d requests for a snapshot after older deltas, want none", len(conn.bodies))
 	}
+
 	c.takeDelta(conn, partition.Delta{BaseVersion: 7, Version: 8})
 	if len(conn.bodies) != 1 {
 		t.Errorf("got %d requests for a snapshot after a gap, want 1", len(conn.bodies))
 	}
+
 	c.takeDelta(conn, partition.Delta{BaseVersion: 5, Version: 6})
 	if got := c.Map().Version; got != 6 {
 		t.Errorf("got version %d after a delta to version 6", got)
@@ -62,16 +64,19 @@ func TestFreezeEndsWithNewMap(t *testing.T) {
 	if c.stream.freeze().id != 9 {
 		t.Fatal("the old map ends the report")
 	}
+
 	reported := c.stream.freeze()
 	c.publish(mapAtVersion(1 << 20))
 	if late := c.stream.recordFreeze(&old); late || c.stream.freeze().id != 0 {
 		t.Error("the report continues after the recovery")
 	}
+
 	c.links.Store(&[]*coordinatorLink{{transport: failingLink{err: transport.ErrDown}}})
 	r := registerer{c: c, wasAccepted: true}
 	if _, err := r.register(reported); err == nil || errors.Is(err, transport.ErrDown) {
 		t.Errorf("got %v, want that nothing is sent for the earlier report", err)
 	}
+
 	c.stream.mu.streamCount++ // another restore ends the stream
 	c.stream.recordFreeze(&old)
 	if c.stream.freeze().id != 9 {

@@ -43,6 +43,7 @@ func TestProposalIsDroppedOnlyIfNeverSent(t *testing.T) {
 			t.Parallel()
 			c := newNode(t)
 			c.links.Store(&one.links)
+
 			dropped := 0
 			c.ProposeNotify(partition.Change{Partition: 1}, func() { dropped++ })
 			c.sendPending()

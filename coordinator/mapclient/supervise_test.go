@@ -38,6 +38,7 @@ func TestNextCheckOfStream(t *testing.T) {
 		s.mu.messageAt = now
 		s.mu.leaderWaitStart = now
 		s.mu.upToDateAt = now
+
 		test.change(s)
 		if got := s.nextCheck(now, version); got != test.want {
 			t.Errorf("%s: got %v, want %v", name, got, test.want)
@@ -61,6 +62,7 @@ func TestRemovedNodeWithRevokedCertificateStops(t *testing.T) {
 	without := mapAtVersion(6)
 	with := mapAtVersion(6)
 	without.Nodes = without.Nodes[1:]
+
 	for name, test := range map[string]struct {
 		next *partition.Map
 		errs []error
@@ -83,6 +85,7 @@ func TestRemovedNodeWithRevokedCertificateStops(t *testing.T) {
 				links = append(links, &coordinatorLink{transport: brokenLink{err: err}})
 			}
 			c.links.Store(&links)
+
 			if got := c.wasRemoved(); got != test.want {
 				t.Errorf("got %t, want %t", got, test.want)
 			}

@@ -35,10 +35,12 @@ func TestPlanIsCached(t *testing.T) {
 			c.getPlan(w, httptest.NewRequest(http.MethodGet, "/v1/plan", http.NoBody))
 			return strings.Contains(w.Body.String(), "first")
 		}
+
 		<-time.After(time.Second - 1)
 		if !isFirst() {
 			t.Error("a second plan was computed within a second")
 		}
+
 		<-time.After(1)
 		if isFirst() {
 			t.Error("after a second: got the first plan, want another one")

@@ -33,6 +33,7 @@ func TestRefreshSchedule(t *testing.T) {
 			},
 		}
 		go r.run(t.Context())
+
 		after := func(d time.Duration, wantFetches int64, wantFailures int) {
 			t.Helper()
 			wait.Sleep(t.Context(), d)

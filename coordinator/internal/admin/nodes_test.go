@@ -48,6 +48,7 @@ func TestLossWithoutLastEligibleReplica(t *testing.T) {
 			t.Errorf("eligible are %s: got %q, want %q", eligible, got, want)
 		}
 	}
+
 	m := &partition.Map{Partitions: []partition.Configuration{{
 		MinInSync: 2, Replicas: []partition.Replica{{Node: "n1", Store: 1}}, Eligible: []partition.Replica{{Node: "n2", Store: 1}},
 	}}}
@@ -99,6 +100,7 @@ func TestCancelMoves(t *testing.T) {
 		if wantErr := test.want == nil; errors.Is(err, errNoMoves) != wantErr || (err != nil) != wantErr {
 			t.Errorf("cancel %v: got error %v, want errNoMoves: %v", test.partitions, err, wantErr)
 		}
+
 		var got []partition.ID
 		if end, is := command.(state.EndMoves); is {
 			for _, e := range end.Moves {

@@ -19,6 +19,7 @@ func TestRecoverPromotesNoCorruptReplica(t *testing.T) {
 	down := liveness.Health{State: liveness.Suspected}
 	corrupt := liveness.Health{State: liveness.Live, CorruptReplicas: []liveness.CorruptReplica{{Mark: partition.Damaged}}}
 	corruptAndDown := liveness.Health{State: liveness.Suspected, CorruptReplicas: corrupt.CorruptReplicas}
+
 	for name, test := range map[string]struct {
 		n2, n3       liveness.Health
 		chosen, want partition.NodeID
@@ -40,6 +41,7 @@ func TestRecoverPromotesNoCorruptReplica(t *testing.T) {
 			t.Errorf("%s: got %v, want rejection %q", name, err, test.rejection)
 		}
 	}
+
 	if got := (candidate{live: true, eligible: true, corrupt: true}).possibleLoss(); !strings.Contains(got, "corrupt") {
 		t.Errorf("recover partition --allow-data-loss may lose %q, want what is corrupt", got)
 	}
@@ -50,6 +52,7 @@ func TestUnreportedCandidates(t *testing.T) {
 	t.Parallel()
 	full := candidate{node: "n1", live: true, hasReported: true, storedEntries: 5}
 	empty := candidate{node: "n2", live: true, hasReported: true}
+
 	for _, test := range []struct {
 		name       string
 		candidates []candidate

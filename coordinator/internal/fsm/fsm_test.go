@@ -37,6 +37,7 @@ func TestUnknownCommandStopsCoordinator(t *testing.T) {
 	t.Parallel()
 	var stopped error
 	f := New(func(err error) { stopped = err }, func(*access.Policy) {})
+
 	next := f.NextMap()
 	if r := applyEntry(t, f, 3, createCluster); r.Err != nil {
 		t.Fatal(r.Err)
@@ -46,6 +47,7 @@ func TestUnknownCommandStopsCoordinator(t *testing.T) {
 	if before.Version != 3 || before.ClusterID != "c" {
 		t.Errorf("got version %d of cluster %q, want 3 of c", before.Version, before.ClusterID)
 	}
+
 	f.Apply(&raft.Log{Index: 4, Data: []byte{250, 250}})
 	if stopped == nil || !strings.Contains(stopped.Error(), "entry 4") {
 		t.Errorf("got error %v, want one about entry 4", stopped)
@@ -69,6 +71,7 @@ func TestSnapshotRestoresMap(t *testing.T) {
 			t.Fatal(r.Err)
 		}
 	}
+
 	snapshot, err := f.Snapshot()
 	if err != nil {
 		t.Fatal(err)
@@ -81,6 +84,7 @@ func TestSnapshotRestoresMap(t *testing.T) {
 	if err := snapshot.Persist(sink); err != nil {
 		t.Fatal(err)
 	}
+
 	_, content, err := store.Open(sink.ID())
 	if err != nil {
 		t.Fatal(err)
@@ -93,6 +97,7 @@ func TestSnapshotRestoresMap(t *testing.T) {
 	if n, ok := m.Node("n1"); !ok || n.Store != 5 || m.Version != 4 || m.ClusterID != "c" {
 		t.Errorf("got %+v, want version 4 of cluster c with n1 on store 5", m)
 	}
+
 	if err := restored.Restore(io.NopCloser(strings.NewReader("nonsense"))); err == nil {
 		t.Error("restore nonsense: got no error")
 	}

@@ -15,6 +15,7 @@ func TestTimeLeft(t *testing.T) {
 	defer cancelLong()
 	short, cancelShort := context.WithTimeout(t.Context(), time.Minute)
 	defer cancelShort()
+
 	for name, c := range map[string]struct {
 		ctx        context.Context
 		limit, max time.Duration

@@ -26,6 +26,7 @@ func TestProposalsAreBatched(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var running, proposing sync.WaitGroup
 	running.Go(func() { p.run(ctx) })
+
 	for i := range 40 {
 		proposing.Go(func() {
 			c := partition.Change{Partition: partition.ID(i % 4), Epoch: 1, Primary: "n1"}
@@ -38,11 +39,13 @@ func TestProposalsAreBatched(t *testing.T) {
 	proposing.Wait()
 	cancel()
 	running.Wait()
+
 	for _, b := range batches {
 		if len(b) > 4 {
 			t.Errorf("got a batch of %d changes, want at most 4 different ones", len(b))
 		}
 	}
+
 	if err := p.commit(ctx, nil); !errors.Is(err, raftgroup.ErrOutcomeUnknown) {
 		t.Errorf("after the end: got %v, want raftgroup.ErrOutcomeUnknown", err)
 	}

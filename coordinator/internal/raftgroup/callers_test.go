@@ -16,6 +16,7 @@ func TestCallersRememberClusters(t *testing.T) {
 	follower := func(cluster string) protocol.Handshake {
 		return protocol.Handshake{Role: protocol.RoleFollower, Name: "f", ClusterID: cluster}
 	}
+
 	for name, test := range map[string]struct {
 		calls      []protocol.Handshake
 		forget     string

@@ -45,6 +45,7 @@ func TestDirectoryHasClusterVersionBeforeItsData(t *testing.T) {
 			return len(list) > 0, err
 		},
 	}
+
 	for name, write := range writers {
 		for data, isKnown := range map[string]bool{string(partition.AppendClusterVersion(nil, partition.TrialClusterVersion)): true, "\x63\x057.0.0": false} {
 			log := slog.New(slog.DiscardHandler)
@@ -52,6 +53,7 @@ func TestDirectoryHasClusterVersionBeforeItsData(t *testing.T) {
 			if err := d.open(); err != nil {
 				t.Fatal(err)
 			}
+
 			isStored, err := write(d, []byte(data))
 			record, errRecord := readRecord(d.config.DataDir)
 			if err := errors.Join(errRecord, d.lock.Unlock()); err != nil {
@@ -63,6 +65,7 @@ func TestDirectoryHasClusterVersionBeforeItsData(t *testing.T) {
 				t.Errorf("%s with %q: got stored %v, error %v, %+v in the directory, and the stop %v",
 					name, data, isStored, err, record.ClusterVersionMark, d.scope.Err())
 			}
+
 			d.scope.Stop(t.Context(), nil)
 			d.scope.Cancel()
 		}
@@ -93,6 +96,7 @@ func TestDirectoryOfWithdrawnClusterVersionIsRejectedUnchanged(t *testing.T) {
 		if err := os.WriteFile(path, []byte(record), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := readOrCreateRecord(dir, "c1"); !errors.As(err, new(*partition.ClusterVersionError)) || !strings.Contains(err.Error(), "holdfast export") {
 			t.Errorf("%s: got %v, want a ClusterVersionError that names the way out", record, err)
 		}

@@ -34,6 +34,7 @@ func TestConfirmTermNeedsMajorityWhileLeadershipChanges(t *testing.T) {
 			}
 		}
 	})
+
 	for ready := false; ctx.Err() == nil; ready = !ready {
 		mb.leadership.ready.Store(ready)
 	}

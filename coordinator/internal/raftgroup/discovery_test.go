@@ -14,6 +14,7 @@ func TestDuplicateDiscoveryRequestDoesNotWake(t *testing.T) {
 	emptied := protocol.DiscoveryRequest{Self: protocol.CoordinatorIdentity{ID: "c1", Store: 2}}
 	called := emptied
 	called.ForeignNodes = []protocol.ForeignNode{{Node: "n1", ClusterID: "other"}}
+
 	requests := newDiscoveryRequests()
 	for _, step := range []struct {
 		name    string

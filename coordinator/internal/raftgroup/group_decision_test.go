@@ -18,6 +18,7 @@ func TestDecideGroup(t *testing.T) {
 	identity := func(id string, store partition.StoreID) protocol.CoordinatorIdentity {
 		return protocol.CoordinatorIdentity{ID: id, Store: store}
 	}
+
 	group := []protocol.GroupMember{member("c1", 1), member("c2", 2), member("c3", 3)}
 	response := func(id string, store partition.StoreID, group ...protocol.GroupMember) protocol.DiscoveryResponse {
 		return protocol.DiscoveryResponse{Self: identity(id, store), InitialMembers: group, Members: group}
@@ -26,6 +27,7 @@ func TestDecideGroup(t *testing.T) {
 	added := response("c2", 2, group...)
 	removed.Members = group[:2]
 	added.Members = []protocol.GroupMember{member("c1", 1), member("c2", 2), member("c3", 33)}
+
 	for name, test := range map[string]struct {
 		store   partition.StoreID // of c3, which decides
 		replies map[string]protocol.DiscoveryResponse
@@ -85,6 +87,7 @@ func TestDecideGroup(t *testing.T) {
 			if (err != nil) != (test.err != "") || (err != nil && !strings.Contains(err.Error(), test.err)) {
 				t.Fatalf("got error %v, want %q", err, test.err)
 			}
+
 			var stores []partition.StoreID
 			for _, g := range got.members {
 				stores = append(stores, g.Store)

@@ -31,6 +31,7 @@ func TestHandshakeMustFitCertificate(t *testing.T) {
 			t.Errorf("%s %q with the certificate of %s: got %v, want accepted=%t", c.handshake.Role, c.handshake.Name, peer.Identity, err, c.accepted)
 		}
 	}
+
 	if err := checkClaimedIdentity(node, nil); err != nil {
 		t.Errorf("without TLS: got %v", err)
 	}

@@ -137,6 +137,7 @@ func (files image) load(t *testing.T) (string, error) {
 			must(t, os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, content, 0o600))
 		}
 	}
+
 	var out strings.Builder
 	err := withStore(dir, func(s testStore) error {
 		fmt.Fprintln(&out, s.dir.record(), s.log.vote)
@@ -150,6 +151,7 @@ func (files image) load(t *testing.T) (string, error) {
 			io.Copy(&out, r)
 			first = m.Index + 1
 		}
+
 		last, err := s.log.LastIndex()
 		must(t, err)
 		for index := first; index <= last; index++ {
@@ -185,6 +187,7 @@ func TestEveryDamageOfEveryFile(t *testing.T) {
 	intact := images[len(images)-1]
 	want, err := intact.load(t)
 	must(t, err)
+
 	for kind, damage := range map[string]func(whole []byte) (variants [][]byte){
 		"deletion": func([]byte) [][]byte { return [][]byte{nil} },
 		"bit": func(whole []byte) (variants [][]byte) {
@@ -244,6 +247,7 @@ func TestOlderVersionOfEveryFile(t *testing.T) {
 					continue
 				}
 				tried[string(content)] = true
+
 				// A deleted suffix may return until the next append, as it does after a crash.
 				got, err := images[now].with(name, content).load(t)
 				if !strings.HasPrefix(got, want) && !errors.Is(err, ErrDataDirDamaged) {

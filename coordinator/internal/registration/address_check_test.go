@@ -12,6 +12,7 @@ func TestSharesHTTPAddr(t *testing.T) {
 		{ID: "n1", PeerAddr: "10.0.0.1:7071", HTTPAddr: "10.0.0.1:7070"}, {ID: "n2", PeerAddr: "10.0.0.2:7071", HTTPAddr: "127.0.0.1:7070"},
 		{ID: "n3", PeerAddr: "127.0.0.1:7171", HTTPAddr: "127.0.0.1:7170"},
 	}}
+
 	for _, c := range []struct {
 		id         partition.NodeID
 		peer, http string

@@ -29,6 +29,7 @@ func TestSupersededIncarnationIsRejected(t *testing.T) {
 		return partition.Node{ID: "n1", Store: store, IncarnationNumber: number, IncarnationID: id, PeerAddr: "h:1"}
 	}
 	self := node(5, 3, 33)
+
 	for name, test := range map[string]struct {
 		version, superseded uint64         // of the coordinators' map, and of the one that names another incarnation
 		inMap               partition.Node // in the coordinators' map
@@ -50,6 +51,7 @@ func TestSupersededIncarnationIsRejected(t *testing.T) {
 		if !test.want {
 			continue
 		}
+
 		noted := ""
 		r := New(Config{State: fixedMap{m: m}, NoteRejection: func(_, reason string) { noted = reason }}) // the registrar rejects the node without Raft
 		if reply := r.Register(t.Context(), request); reply.Code != protocol.Rejected || noted == "" {
@@ -84,6 +86,7 @@ func TestImpossibleReportsAreRejected(t *testing.T) {
 	adopted := func(e uint64) partition.StoredReplica {
 		return partition.StoredReplica{Epoch: 1, Configuration: &partition.Configuration{Epoch: partition.Epoch(e)}}
 	}
+
 	for name, test := range map[string]struct {
 		own     uint64 // version of the coordinators' map, and epoch of its partition
 		report  protocol.Register

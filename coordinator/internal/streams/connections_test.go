@@ -32,6 +32,7 @@ func TestHintsReachTheirIncarnation(t *testing.T) {
 			Role: protocol.RoleNode, Name: id, Store: 7, Incarnation: partition.Incarnation{Number: 1, ID: incarnation},
 		}}
 	}
+
 	r := newNodeConns()
 	sender := connect("n1", 1)
 	receiver := connect("n2", 1)
@@ -48,6 +49,7 @@ func TestHintsReachTheirIncarnation(t *testing.T) {
 			List: []protocol.CopyHint{{Kind: protocol.CopyRequested}},
 		}
 	}
+
 	r.forward(sender.handshake, hintsTo(receiver))
 	r.forward(sender.handshake, hintsTo(follower))
 	if len(receiver.sent) != 1 || receiver.sent[0].From != sender.handshake.NodeIncarnation() || len(other.sent)+len(follower.sent) > 0 {

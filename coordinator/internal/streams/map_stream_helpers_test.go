@@ -56,6 +56,7 @@ func (r *reader) Send(body []byte) error {
 		r.capacity--
 		r.slow = r.capacity == 0
 	}
+
 	m, err := protocol.Decode(body)
 	if chunk, is := m.(protocol.Chunk); is {
 		m, err = r.chunks.Add(chunk)
@@ -63,6 +64,7 @@ func (r *reader) Send(body []byte) error {
 	if err != nil {
 		r.t.Error(err)
 	}
+
 	switch m := m.(type) {
 	case protocol.MapSnapshot:
 		r.snapshots++

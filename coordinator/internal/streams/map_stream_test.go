@@ -99,10 +99,12 @@ func TestLargeMapIsSentInChunks(t *testing.T) {
 	quick.limit = 150
 	slow.limit = 150
 	slow.capacity = 1
+
 	s.follow(quick, protocol.Follow{})
 	s.follow(slow, protocol.Follow{})
 	quick.waitForVersion(100)
 	slow.waitFor("the first chunks", func(r *reader) bool { return r.slow })
+
 	all := make([]partition.ID, 64)
 	for i := range all {
 		all[i] = partition.ID(i)
@@ -110,6 +112,7 @@ func TestLargeMapIsSentInChunks(t *testing.T) {
 	version := source.change(all...)
 	quick.waitForVersion(version)
 	quick.wantReceived(1, 1)
+
 	slow.setSlow(false)
 	slow.waitForVersion(version)
 	slow.wantReceived(1, 1)
@@ -159,6 +162,7 @@ func TestFollowerOfAnotherHistoryGetsNothing(t *testing.T) {
 		}
 		reported.Add(1)
 	})
+
 	sameVersion := newReader(t)
 	behind := newReader(t)
 	known := newReader(t)
@@ -166,6 +170,7 @@ func TestFollowerOfAnotherHistoryGetsNothing(t *testing.T) {
 	s.follow(behind, protocol.Follow{Stamp: partition.Stamp{Version: 50, History: 7}, WantSnapshot: true})
 	s.follow(known, protocol.Follow{})
 	known.waitForVersion(100)
+
 	known.waitForVersion(source.change(1))
 	known.wantReceived(1, 1)
 	if n := reported.Load(); n < 4 {

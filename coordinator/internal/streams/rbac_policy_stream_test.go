@@ -54,6 +54,7 @@ func TestNodeCannotHoldUpRBACPolicyChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newPolicyStream(func() *access.Policy { return &access.Policy{Version: 5} }, func() bool { return true })
 		n3 := protocol.Handshake{Role: protocol.RoleNode, Name: "n3"}
+
 		for i := range 10 { // a new connection does not prolong it
 			conn := &policyConn{}
 			s.setStored(conn, n3, 1<<60+uint64(i))
@@ -65,6 +66,7 @@ func TestNodeCannotHoldUpRBACPolicyChanges(t *testing.T) {
 			}
 			<-time.After(adoptTimeout / 3)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if got := s.waitStored(ctx, 5, none); !slices.Equal(got, []string{"n3"}) {
@@ -83,6 +85,7 @@ func TestRBACPolicyStream(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go s.run(ctx, changed)
+
 		same := &policyConn{}
 		old := &policyConn{}
 		newer := &policyConn{}
@@ -92,6 +95,7 @@ func TestRBACPolicyStream(t *testing.T) {
 		s.setStored(newer, protocol.Handshake{Role: protocol.RoleNode, Name: "n3"}, 9)
 		s.setStored(slow, protocol.Handshake{Role: protocol.RoleNode, Name: "n4"}, 0)
 		synctest.Wait()
+
 		check := func(name string, c *policyConn, want ...uint64) {
 			t.Helper()
 			if policies, _ := c.received(); !slices.Equal(policies, want) {
@@ -111,6 +115,7 @@ func TestRBACPolicyStream(t *testing.T) {
 		if missing := s.waitStored(short, 5, none); !slices.Equal(missing, []string{"n2", "n4"}) {
 			t.Errorf("got %v without version 5, want n2 and n4", missing)
 		}
+
 		slow.mu.Lock()
 		slow.full = false
 		slow.mu.Unlock()
@@ -118,6 +123,7 @@ func TestRBACPolicyStream(t *testing.T) {
 		synctest.Wait()
 		check("connection with room again", slow, 5)
 		check("sent once", old, 5)
+
 		go func() { s.setStored(old, protocol.Handshake{Role: protocol.RoleNode, Name: "n2"}, 5); s.remove(slow) }()
 		if missing := s.waitStored(ctx, 5, none); len(missing) != 0 {
 			t.Errorf("got %v without version 5, want none", missing)
@@ -125,6 +131,7 @@ func TestRBACPolicyStream(t *testing.T) {
 		if missing := s.waitStored(ctx, 5, func() []string { return []string{"n1", "n9", "c2"} }); !slices.Equal(missing, []string{"c2", "n9"}) {
 			t.Errorf("got %v without version 5, want c2 and n9, which are not connected", missing)
 		}
+
 		current.Store(&access.Policy{Version: 6})
 		changed <- struct{}{}
 		synctest.Wait()

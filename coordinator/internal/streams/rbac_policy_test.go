@@ -23,6 +23,7 @@ func TestChooseRBACPolicy(t *testing.T) {
 	genuine := &access.Policy{Version: 7}
 	forged := &access.Policy{Version: 1 << 60}
 	older := &access.Policy{Version: 6}
+
 	for name, test := range map[string]struct {
 		offers  map[partition.NodeID]*access.Policy
 		counted []partition.NodeID
@@ -54,6 +55,7 @@ func TestChooseRBACPolicy(t *testing.T) {
 		for id, policy := range test.offers {
 			o.add(id, policy)
 		}
+
 		got, from := o.choose(test.counted)
 		if (got == nil) != (test.want == nil) || (got != nil && got.Version != test.want.Version) || !slices.Equal(from, test.from) {
 			t.Errorf("%s: got %+v from %v, want %+v from %v", name, got, from, test.want, test.from)
@@ -75,10 +77,12 @@ func TestRecoverMapWaitsForRBACPolicies(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.FSM.Apply(&raft.Log{Index: 1, Data: entry})
+
 			c.policies = newPolicyStream(c.FSM.RBACPolicyForNodes, func() bool { return true })
 			c.policies.setStored(&policyConn{}, protocol.Handshake{Role: protocol.RoleNode, Name: "n1"}, 7)
 			sent := time.AfterFunc(test.sentAfter, func() { c.policyOffers.add("n1", &access.Policy{Version: 7}) })
 			defer sent.Stop()
+
 			began := time.Now()
 			c.WaitForOffers(context.Background())
 			if took := time.Since(began); took < test.want || took > test.want+2*raftgroup.RetryInterval {
