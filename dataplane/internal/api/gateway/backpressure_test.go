@@ -27,10 +27,13 @@ func TestPrimaryBackpressure(t *testing.T) {
 				done(replica.Response{Outcome: c.outcome, Partition: op.Partition, Epoch: op.Epoch}, routing.Replied)
 			}
 			n := serve(t, f, Limits{})
+
 			r := n.do("PUT", "/v1/kv/a", "v").want(t, c.status, c.code)
 			if r.Header.Get("Retry-After") == "" || attempts != 1 {
 				t.Errorf("%d: Retry-After %q after %d attempts, want a Retry-After after 1", c.status, r.Header.Get("Retry-After"), attempts)
 			}
+
+			// The first attempt gets no response, so a later rejection no longer proves that nothing was written.
 			first := true
 			f.mu.Lock()
 			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {

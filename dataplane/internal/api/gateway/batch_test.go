@@ -33,6 +33,7 @@ func TestBatch(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{MaxValueBytes: 1 << 20})
 		n.do("PUT", "/v1/kv/old", "v", "Content-Type", "text/plain").want(t, 201, "")
 		n.do("PUT", "/v1/kv/large", strings.Repeat("x", firstReadSize+1)).want(t, 201, "")
+
 		r := n.post("/v1/batch", `{"operations":[
 		{"op":"put","key":"a","value":"1","ttl":"1m","content_type":"text/plain"},
 		{"op":"put","key_base64":"/w==","value_base64":"/w=="},
@@ -47,6 +48,7 @@ func TestBatch(t *testing.T) {
 		if err := json.Unmarshal(r.body, &got); err != nil {
 			t.Fatal(err)
 		}
+
 		var results []string
 		for _, result := range got.Results {
 			results = append(results, fmt.Sprint(result.Status, result.Code))
@@ -55,12 +57,14 @@ func TestBatch(t *testing.T) {
 		if text := strings.Join(results, " "); text != want {
 			t.Fatalf("got results %s, want %s", text, want)
 		}
+
 		if v := got.Results[5].Value; v == nil || len(*v) != firstReadSize+1 {
 			t.Errorf("got %+v for the large value, want all of it", got.Results[5])
 		}
 		if got.Results[0].ETag == "" || *got.Results[3].Existed || got.Results[2].ETag == "" {
 			t.Errorf("got results %+v, want an ETag for the put and the failed condition, and existed false for the delete", got.Results)
 		}
+
 		n.do("GET", "/v1/kv/%ff", "").want(t, 200, "")
 		if r := n.do("GET", "/v1/kv/a", "").want(t, 200, ""); r.Header.Get("Holdfast-Expires-In") != "60.000" || r.Header.Get("Content-Type") != "text/plain" {
 			t.Errorf("got headers %v, want the ttl and type of the batch", r.Header)
@@ -92,11 +96,13 @@ func TestBatchWithUnknownOutcome(t *testing.T) {
 			}
 		}
 		n := serve(t, f, Limits{})
+
 		r := n.post("/v1/batch?timeout=50ms", `{"operations":[{"op":"put","key":"lost","value":""},{"op":"put","key":"b","value":""}]}`).want(t, 200, "")
 		if text := string(r.body); !strings.Contains(text, `{"results":[{"status":504,"code":"outcome-unknown"`) ||
 			!strings.Contains(text, `{"status":200,"existed":false`) {
 			t.Errorf("got %s, want 504 and 200", text)
 		}
+
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if len(f.openRequests) > 0 {
@@ -113,6 +119,7 @@ func TestInvalidJSONIsRejected(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{})
 		operations := func(list string) string { return `{"operations":[{"op":"put","key":"good","value":"v"},` + list + `]}` }
 		many := strings.Repeat(`{"op":"get","key":"k"},`, maxBatchOperations)
+
 		for _, test := range []struct {
 			path, body string
 			status     int
@@ -162,6 +169,7 @@ func TestInvalidJSONIsRejected(t *testing.T) {
 		} {
 			n.post(test.path, test.body).want(t, test.status, test.code)
 		}
+
 		for body, want := range map[string]string{
 			`{"then":[{"op":"incr","key":"k","delta":1}]}`:          "use one of delete, get, increment, put, touch",
 			`{"then":[{"op":"increment","key":"k","delta":"1"}]}`:   "want an integer",
@@ -175,6 +183,7 @@ func TestInvalidJSONIsRejected(t *testing.T) {
 				t.Errorf("%s: got %s, want %q", body, r.body, want)
 			}
 		}
+
 		n.do("POST", "/v1/batch", `{"operations":[]}`, "Content-Type", "text/plain").want(t, 400, "bad-body")
 		n.post("/v1/batch", `{"operations":[]}`, "Idempotency-Key", "x").want(t, 400, "bad-idempotency-key")
 		n.post("/v1/txn", `{"then":[{"op":"get","key":"k"}]}`, "If-Match", "*").want(t, 400, "unsupported-condition")
@@ -182,6 +191,7 @@ func TestInvalidJSONIsRejected(t *testing.T) {
 		if n.attempts() > 0 {
 			t.Errorf("%d operations were sent, want none", n.attempts())
 		}
+
 		n.post("/v1/batch", operations("{\"op\":\"put\",\"key\":\"\ufffd\",\"value\":\"1\"}")).want(t, 200, "")
 	})
 }
@@ -206,11 +216,13 @@ func TestBatchResponseIsLimited(t *testing.T) {
 		for _, key := range []string{"a", "b", "c"} {
 			n.do("PUT", "/v1/kv/"+key, value).want(t, 201, "")
 		}
+
 		var got batchResponseJSON
 		const request = `{"operations":[{"op":"get","key":"a"},{"op":"get","key":"b"},{"op":"get","key":"c"}]}`
 		if err := json.Unmarshal(n.post("/v1/batch", request).want(t, 200, "").body, &got); err != nil {
 			t.Fatal(err)
 		}
+
 		for i, want := range []int{200, 200, 413} {
 			if got.Results[i].Status != want || (want == 200 && *got.Results[i].Value != value) {
 				t.Errorf("value %d: got status %d, want %d", i, got.Results[i].Status, want)
@@ -231,6 +243,7 @@ func TestRunningOperationsAreLimited(t *testing.T) {
 		}
 		body := `{"operations":[` + strings.Join(operations, ",") + `]}`
 		post := func() response { return n.post("/v1/batch", body) }
+
 		var admitted []func() response
 		for range request.MaxRunningOperations / maxBatchOperations {
 			admitted = append(admitted, inBackground(t, post))
@@ -239,12 +252,15 @@ func TestRunningOperationsAreLimited(t *testing.T) {
 		post().want(t, 429, "overloaded")
 		admitted = append(admitted, inBackground(t, post)) // this batch waits until another ends
 		synctest.Wait()
+
 		f.setMap(newFakeMap(101, 101, "n1"))
 		for _, wait := range admitted {
 			if r := wait().want(t, 200, ""); strings.Count(string(r.body), `"status":200`) != maxBatchOperations {
 				t.Errorf("got %.300s, want 200 for each operation", r.body)
 			}
 		}
+
+		// The operations of a client that has left count as running for a limited time.
 		f.setMap(newFakeMap(102, 102, ""))
 		ctx, leave := context.WithTimeout(t.Context(), time.Second)
 		defer leave()
@@ -298,14 +314,17 @@ func TestAuthorizedBatchGetsResultsAtClose(t *testing.T) {
 	for i := range operations {
 		operations[i] = fmt.Sprintf(`{"op":"put","key":"a/%d","value":"v"}`, i)
 	}
+
 	for range 10 { // the cancellation of the context races with the response
 		synctest.Test(t, func(t *testing.T) {
 			n := protect(t, access.Read|access.Write)
 			n.send = func(partition.NodeID, replica.Operation, func(replica.Response, routing.Delivery)) {}
+
 			r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, n.url+"/v1/batch",
 				strings.NewReader(`{"operations":[`+strings.Join(operations, ",")+`]}`))
 			r.Header.Set("Authorization", "Bearer "+n.tokens["read-write"])
 			r.Header.Set("Content-Type", jsonHeader)
+
 			closed := make(chan error)
 			time.AfterFunc(time.Second, func() { closed <- n.gateway.Close() })
 			defer func() { <-closed }()

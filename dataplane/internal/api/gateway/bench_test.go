@@ -63,10 +63,12 @@ func BenchmarkGateway(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	bare := chi.NewRouter()
 	bare.Get("/v1/kv/*", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, value) })
 	bare.Put("/v1/kv/*", func(_ http.ResponseWriter, r *http.Request) { io.Copy(io.Discard, r.Body) })
 	bareServer := &http.Server{Handler: bare}
+
 	get := "GET /v1/kv/user:12345 HTTP/1.1\r\nHost: a\r\n\r\n"
 	put := "PUT /v1/kv/user:12345 HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\n" + value
 	for _, depth := range []int{1, 64} {
@@ -100,11 +102,13 @@ func benchmarkServer(b *testing.B, serve func(net.Listener) error, request strin
 	}
 	defer l.Close()
 	go serve(l)
+
 	c, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		b.Fatal(err)
 	}
 	defer c.Close()
+
 	batch := []byte(strings.Repeat(request, depth))
 	in := bufio.NewReaderSize(c, 64<<10)
 	b.ReportAllocs()
@@ -139,6 +143,7 @@ func skipResponse(b *testing.B, in *bufio.Reader) {
 			}
 		}
 	}
+
 	if _, err := in.Discard(length); err != nil {
 		b.Fatal(err)
 	}

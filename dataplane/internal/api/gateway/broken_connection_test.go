@@ -38,6 +38,7 @@ func TestAttemptsAfterBrokenConnectionAreNumbered(t *testing.T) {
 					done(replica.Response{}, routing.MaybeSent)
 					return
 				}
+
 				if op.Attempt != attempts[op.Request] {
 					t.Errorf("%s: attempt %d has the number %d", test.path, attempts[op.Request], op.Attempt)
 				}
@@ -48,6 +49,7 @@ func TestAttemptsAfterBrokenConnectionAreNumbered(t *testing.T) {
 				a.OmitLongValue(op.MaxValueSize)
 				done(a, routing.Replied)
 			}
+
 			body := string(serve(t, f, Limits{}).post(test.path, test.body).want(t, 200, "").body)
 			if !strings.Contains(body, test.want) || strings.Contains(body, "outcome-unknown") || len(attempts) != 2 {
 				t.Errorf("%s: got %.200s after the attempts %v, want %s after two requests", test.path, body, attempts, test.want)

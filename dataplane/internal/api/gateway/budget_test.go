@@ -29,11 +29,13 @@ func TestLargeValuesReleaseMemory(t *testing.T) {
 		const value = 1 << 20
 		n := serve(t, newFakeBackend("n2"), Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: value})
 		large := strings.Repeat("x", value)
+
 		for range 3 {
 			if status := n.do("PUT", "/v1/kv/a", large).StatusCode; status != 201 && status != 200 {
 				t.Fatalf("PUT of a value as large as the budget: got %d, want 201 or 200", status)
 			}
 		}
+
 		tag := n.do("HEAD", "/v1/kv/a", "").want(t, 200, "").Header.Get("ETag")
 		for range 3 {
 			if got := n.do("GET", "/v1/kv/a", "").want(t, 200, ""); len(got.body) != value {

@@ -13,6 +13,7 @@ func TestClusterPaths(t *testing.T) {
 		f := newFakeBackend("n4")
 		n := serve(t, f, Limits{})
 		const partition3 = `{"id":3,"epoch":1,"primary":"n2","replicas":["n1","n2","n3"],"learners":[],"eligible":[],"min_in_sync":2}`
+
 		for path, want := range map[string]string{
 			"/v1/partitions":             `{"version":1,"partitions":[{"id":0,`,
 			"/v1/partitions/3":           partition3,
@@ -33,6 +34,7 @@ func TestClusterPaths(t *testing.T) {
 			}
 			n.do("HEAD", path, "").want(t, 200, "")
 		}
+
 		n.do("GET", "/v1/partitions/8", "").want(t, 404, "no-such-partition")
 		n.do("GET", "/v1/partitions/x", "").want(t, 400, "bad-partition")
 		n.do("GET", "/v1/locate/", "").want(t, 400, "empty-key")
@@ -63,6 +65,7 @@ func TestMetrics(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{})
 		n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
 		n.do("GET", "/v1/kv/b", "").want(t, 404, "")
+
 		r := n.do("GET", "/metrics", "")
 		for _, want := range []string{
 			`holdfast_gateway_requests_total{method="put",outcome="ok"} 1`,

@@ -58,6 +58,7 @@ func TestPagesReachOnlyKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{}, withAppOrigin)
+
 		open := 0
 		err := chi.Walk(n.gateway.router, func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
 			path := strings.NewReplacer("{id}", "3", "{profile}", "goroutine", "*", "a").Replace(route)
@@ -68,6 +69,7 @@ func TestPagesReachOnlyKeys(t *testing.T) {
 				got.wantClosed(t)
 				return nil
 			}
+
 			open++
 			got.wantReadable(t)
 			h := preflight.want(t, 204, "").Header
@@ -78,9 +80,11 @@ func TestPagesReachOnlyKeys(t *testing.T) {
 			}
 			return nil
 		})
+
 		if err != nil || open < 10 {
 			t.Fatalf("got %d routes for keys, %v, want at least 10", open, err)
 		}
+
 		for _, path := range []string{"/", "/v1/tokens", "/v1/nodes/n1/drain", "/v1/kvs", "/v1/kv%2Fa", "/v1/txn/../compact"} {
 			n.preflight(appOrigin, "POST", path).wantClosed(t)
 			n.fromPage(appOrigin, "POST", path).wantClosed(t)
@@ -102,10 +106,12 @@ func TestOtherOriginsAreRejected(t *testing.T) {
 				}
 			}
 		}
+
 		check(serve(t, f, Limits{}), appOrigin)
 		if got := log.String(); strings.Count(got, "--allowed-origins") != 1 || !strings.Contains(got, appOrigin) {
 			t.Errorf("got the log %q, want one line with the flag and the origin", got)
 		}
+
 		n := serve(t, f, Limits{}, withAppOrigin)
 		for _, origin := range []string{
 			"", "null", "http://app.example", "https://app.example:8443",
@@ -113,15 +119,18 @@ func TestOtherOriginsAreRejected(t *testing.T) {
 		} {
 			check(n, origin)
 		}
+
 		const developer = "http://localhost:5173"
 		for _, r := range []response{n.fromPage(developer, "GET", "/v1/kv/a"), n.preflight(developer, "PUT", "/v1/kv/a")} {
 			if h := r.want(t, 403, "cross-origin").Header; h.Get(allowOrigin) != developer {
 				t.Errorf("got %v, want that a page on the browser's machine can read the rejection", h)
 			}
 		}
+
 		if sent := f.attempts(); sent > 0 {
 			t.Errorf("the gateway sent %d operations, want 0", sent)
 		}
+
 		// Over plain HTTP to another machine, a browser does not say which page loads a script or an image.
 		if h := n.do("GET", "/v1/kv/a", "", "User-Agent", "Mozilla/5.0").Header; h.Get(headerResourcePolicy) != "same-origin" {
 			t.Errorf("got %v, want that the browser keeps the response from other origins", h)

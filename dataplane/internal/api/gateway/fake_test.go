@@ -219,6 +219,7 @@ func (f *fakeBackend) page(node partition.NodeID, q *listing.Query, partitions [
 			}
 		}
 	}
+
 	slices.Sort(source.keys)
 	page, err := listing.Merge(q, []listing.Source{source})
 	if err != nil {
@@ -280,6 +281,7 @@ func (f *fakeBackend) apply(op *replica.Operation) replica.Response {
 	a := replica.Response{Partition: op.Partition, Epoch: op.Epoch, Lineage: lineage, Result: entry.Result{Sequence: old.sequence, Existed: existed}}
 	tag := entry.ETag{Lineage: lineage, Sequence: old.sequence}
 	c := op.Condition
+
 	switch {
 	case op.Action == replica.Get && existed:
 		a.Outcome = replica.Found
@@ -318,6 +320,7 @@ func (f *fakeBackend) apply(op *replica.Operation) replica.Response {
 	default:
 		a.Outcome = replica.Done
 	}
+
 	a.OmitLongValue(op.MaxValueSize)
 	return a
 }
@@ -380,10 +383,12 @@ func serve(t testing.TB, f *fakeBackend, limits Limits, configure ...func(*testO
 	for _, c := range configure {
 		c(&o)
 	}
+
 	g, err := newGateway(o)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	listen := memnet.ListenHTTP
 	dial := memnet.DialHTTP
 	if f.overTCP {
@@ -394,6 +399,7 @@ func serve(t testing.TB, f *fakeBackend, limits Limits, configure ...func(*testO
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	served := make(chan error, 1)
 	go func() { served <- g.Serve(l) }()
 	connections := &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 256}
@@ -407,6 +413,7 @@ func serve(t testing.TB, f *fakeBackend, limits Limits, configure ...func(*testO
 			t.Error(err)
 		}
 	})
+
 	return &testNode{fakeBackend: f, gateway: g, metrics: registry, url: "http://" + l.Addr().String(), client: &http.Client{Transport: connections}, t: t}
 }
 

@@ -136,15 +136,18 @@ func (r *fakeReader) Page(after []byte, one bool) (listing.Page, error) {
 			return listing.Page{}, err
 		}
 	}
+
 	q := &listing.Query{Prefix: []byte(r.request.Text), IsKey: r.request.IsKey, After: after, Limit: 2, MaxBytes: 1 << 20, Values: r.request.Values}
 	if one {
 		q.Limit = 1
 	}
+
 	var all []partition.ID
 	first, count := r.request.Range(fakePartitions)
 	for i := range count {
 		all = append(all, first+partition.ID(i))
 	}
+
 	r.watches.mu.Lock()
 	lineage := r.watches.lineage
 	r.watches.mu.Unlock()

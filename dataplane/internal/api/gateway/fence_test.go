@@ -31,6 +31,7 @@ func TestFencedNodeServesNothing(t *testing.T) {
 		n.do("PUT", "/v1/kv/k", "v")
 		f.fence(fenceReason)
 		sent := f.attempts()
+
 		for _, method := range []string{"GET", "HEAD", "PUT", "DELETE"} {
 			r := n.do(method, "/v1/kv/k", "")
 			if r.StatusCode != http.StatusServiceUnavailable || (method != "HEAD" && !strings.Contains(string(r.body), fenceReason)) {
@@ -40,11 +41,13 @@ func TestFencedNodeServesNothing(t *testing.T) {
 				t.Errorf("%s: got role %s, want none", method, role)
 			}
 		}
+
 		for _, path := range []string{"/v1/kv/k?consistency=stale", "/v1/partitions", "/v1/partitions/1", "/v1/nodes", "/v1/cluster", "/v1/locate/k"} {
 			if r := n.do("GET", path, ""); r.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(r.body), fenceReason) {
 				t.Errorf("%s: got %d %s, want 503 with the reason", path, r.StatusCode, r.body)
 			}
 		}
+
 		if n := f.attempts() - sent; n != 0 {
 			t.Errorf("the fenced node forwarded %d requests, want 0", n)
 		}
@@ -69,6 +72,7 @@ func TestFenceEndsRequestInFlight(t *testing.T) {
 					done(replica.Response{}, test.delivery)
 				}
 				n := serve(t, f, Limits{})
+
 				began := time.Now()
 				r := n.do("PUT", "/v1/kv/k?timeout=50s", "v")
 				if r.StatusCode != test.status || !strings.Contains(string(r.body), fenceReason) || time.Since(began) > 20*time.Second {

@@ -74,6 +74,7 @@ func TestForwardingOutcomes(t *testing.T) {
 				if test.status < 300 {
 					timeout = "30s"
 				}
+
 				r := serve(t, f, Limits{}).do(test.method, "/v1/kv/a?timeout="+timeout, "").want(t, test.status, test.code)
 				if (r.Header.Get("Retry-After") != "") != (test.status == 503) {
 					t.Errorf("got Retry-After %q with status %d, want it with 503 only", r.Header.Get("Retry-After"), test.status)
@@ -89,10 +90,13 @@ func TestRequestWaitsForPrimary(t *testing.T) {
 		f := newFakeBackend("n4")
 		f.setMap(newFakeMap(2, 2, ""))
 		n := serve(t, f, Limits{})
+
 		r := n.do("PUT", "/v1/kv/a?timeout=30ms", "v").want(t, 503, "unavailable")
 		if !strings.Contains(string(r.body), "had no primary within 30ms") {
 			t.Errorf("got %s, want the reason", r.body)
 		}
+
+		// The request waits through a map without a primary, until a map names one.
 		status := inBackground(t, func() int { return n.do("PUT", "/v1/kv/a", "v").StatusCode })
 		synctest.Wait()
 		f.setMap(newFakeMap(3, 2, ""))
@@ -101,6 +105,7 @@ func TestRequestWaitsForPrimary(t *testing.T) {
 		if got := status(); got != 201 {
 			t.Fatalf("after there was a primary: got status %d, want 201", got)
 		}
+
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if op := f.sent[0]; op.Epoch != 3 || op.Request.Counter == 0 || op.Deadline == 0 {
@@ -138,6 +143,7 @@ func TestRequestsBeforePlacement(t *testing.T) {
 		m.Partitions = nil
 		m.Nodes = m.Nodes[:2]
 		f.setMap(m)
+
 		for _, path := range []string{"/v1/kv/a", "/v1/partitions/1", "/v1/locate/a"} {
 			if r := n.do("GET", path, "").want(t, 503, "unavailable"); !strings.Contains(string(r.body), "waits for 3 nodes, has 2") {
 				t.Errorf("%s: got %s, want the number of missing nodes", path, r.body)
@@ -145,6 +151,7 @@ func TestRequestsBeforePlacement(t *testing.T) {
 		}
 		n.do("PUT", "/v1/kv/a", "v").want(t, 503, "unavailable")
 		n.do("GET", "/v1/partitions", "").want(t, 200, "")
+
 		f.partitionMap.Store(nil)
 		for _, path := range []string{"/v1/kv/a?timeout=30ms", "/v1/partitions", "/v1/nodes", "/v1/cluster", "/v1/locate/a"} {
 			n.do("GET", path, "").want(t, 503, "unavailable")
@@ -168,10 +175,12 @@ func TestSilentPrimaryIsReplaced(t *testing.T) {
 			done(f.apply(&op), routing.Replied)
 		}
 		n := serve(t, f, Limits{})
+
 		n.do("PUT", "/v1/kv/a", "value").want(t, 201, "")
 		if n.isMemoryFree() {
 			t.Fatal("the body's memory is released while the attempt at n2 uses it")
 		}
+
 		(<-late)()
 		waittest.Within(t, soon, "the body's memory is released", n.isMemoryFree)
 	})
@@ -212,6 +221,7 @@ func TestClientDisconnect(t *testing.T) {
 		}()
 	}
 	n := serve(t, f, Limits{})
+
 	ctx, hangUp := context.WithCancel(t.Context())
 	go func() {
 		<-sent
@@ -225,10 +235,12 @@ func TestClientDisconnect(t *testing.T) {
 		a.Body.Close()
 		t.Fatal("got a response after the client had disconnected")
 	}
+
 	waittest.Within(t, soon, "the handler returns", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.openRequests) == 0 })
 	if n.isMemoryFree() {
 		t.Fatal("the body's memory is released while the backend uses it")
 	}
+
 	close(response)
 	waittest.Within(t, soon, "the body's memory is released", n.isMemoryFree)
 	f.mu.Lock()
@@ -318,6 +330,7 @@ func TestShutdownWaitsForRequests(t *testing.T) {
 			sent <- done
 		}
 		n := serve(t, f, Limits{})
+
 		status := inBackground(t, func() int { return n.do("PUT", "/v1/kv/a", "v").StatusCode })
 		done := <-sent
 		short, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
@@ -325,6 +338,7 @@ func TestShutdownWaitsForRequests(t *testing.T) {
 		if err := n.gateway.Shutdown(short); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Shutdown with a request in progress: got %v, want %v", err, context.DeadlineExceeded)
 		}
+
 		done(replica.Response{Outcome: replica.Done}, routing.Replied)
 		if err := n.gateway.Shutdown(t.Context()); err != nil {
 			t.Error(err)
@@ -355,6 +369,7 @@ func TestNewMapEndsWaitForPrimary(t *testing.T) {
 				}
 				go func() { <-sent; done(f.apply(&op), routing.Replied) }()
 			}
+
 			const delay = 1001 * time.Millisecond
 			n := serve(t, f, Limits{})
 			began := time.Now()

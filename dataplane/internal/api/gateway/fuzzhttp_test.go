@@ -32,20 +32,24 @@ func FuzzHTTP(f *testing.F) {
 	} {
 		f.Add([]byte(raw))
 	}
+
 	s := &instantBackend{fakeBackend: newFakeBackend("n4"), value: []byte("v")}
 	s.send = func(_ partition.NodeID, _ replica.Operation, done func(replica.Response, routing.Delivery)) {
 		done(replica.Response{Outcome: replica.NotFound, Epoch: 1, Lineage: lineage}, routing.Replied)
 	}
 	addr := serveFuzz(f, s)
+
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		c, err := net.Dial("tcp", addr)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
+
 		c.SetDeadline(time.Now().Add(time.Minute))
 		c.Write(raw)
 		c.(*net.TCPConn).CloseWrite()
+
 		method, _, _ := bytes.Cut(raw, []byte(" "))
 		response, err := http.ReadResponse(bufio.NewReader(c), &http.Request{Method: string(method)})
 		if err != nil {
@@ -67,10 +71,12 @@ func checkResponse(t *testing.T, raw []byte, response *http.Response) {
 	default:
 		t.Fatalf("%q: got undocumented status %d", raw, response.StatusCode)
 	}
+
 	body, err := io.ReadAll(response.Body)
 	if err != nil || len(body) == 0 || !strings.HasPrefix(response.Header.Get("Content-Type"), "application/problem+json") {
 		return // a response to HEAD, a truncated one, or one that net/http itself has sent
 	}
+
 	var problem struct {
 		Code   string
 		Status int

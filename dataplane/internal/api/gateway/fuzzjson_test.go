@@ -30,10 +30,12 @@ func fuzzJSON(
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Fuzz(func(t *testing.T, body []byte) {
 		fake.mu.Lock()
 		fake.sent = nil
 		fake.mu.Unlock()
+
 		r := httptest.NewRequest(http.MethodPost, "http://127.0.0.1"+path, bytes.NewReader(body))
 		r.Header.Set("Content-Type", jsonHeader)
 		w := httptest.NewRecorder()
@@ -41,6 +43,7 @@ func fuzzJSON(
 		for g.requests.TransactionParts.InUse() > 0 { // a driver outlasts its request
 			runtime.Gosched()
 		}
+
 		fake.mu.Lock()
 		sent := fake.sent
 		fake.mu.Unlock()
@@ -65,6 +68,7 @@ func FuzzBatch(f *testing.F) {
 	} {
 		f.Add([]byte(body))
 	}
+
 	apply := func(fake *fakeBackend, op replica.Operation) replica.Response { return fake.apply(&op) }
 	fuzzJSON(f, "/v1/batch", apply, func(t *testing.T, body []byte, sent []replica.Operation) {
 		keys := map[string]bool{}
@@ -87,6 +91,7 @@ func FuzzTransaction(f *testing.F) {
 	} {
 		f.Add([]byte(body))
 	}
+
 	apply := func(_ *fakeBackend, op replica.Operation) replica.Response {
 		if op.Part != nil {
 			return agreeTo(&op)
@@ -101,6 +106,7 @@ func FuzzTransaction(f *testing.F) {
 		}
 		return a
 	}
+
 	fuzzJSON(f, "/v1/txn", apply, func(t *testing.T, body []byte, sent []replica.Operation) {
 		if len(sent) == 0 || (len(sent) > 1 && sent[0].Part == nil) {
 			t.Fatalf("%q: %d operations were sent, want 1 or those of a driver", body, len(sent))

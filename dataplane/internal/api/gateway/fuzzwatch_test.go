@@ -62,6 +62,7 @@ func FuzzWatchBody(f *testing.F) {
 	} {
 		f.Add([]byte(body))
 	}
+
 	b, g := newEndingGateway(f)
 	f.Fuzz(func(t *testing.T, body []byte) {
 		r := httptest.NewRequest(http.MethodPost, "http://127.0.0.1/v1/watch", bytes.NewReader(body))
@@ -69,6 +70,7 @@ func FuzzWatchBody(f *testing.F) {
 		if _, ok := b.serveWatch(t, g, r); !ok {
 			return
 		}
+
 		var want struct { // another JSON library reads the body into this type
 			Prefix, Key     string
 			PrefixBase64    []byte `json:"prefix_base64"`
@@ -79,6 +81,7 @@ func FuzzWatchBody(f *testing.F) {
 		if err := json.Unmarshal(body, &want); err != nil {
 			t.Fatalf("%q was accepted, but is not valid: %v", body, err)
 		}
+
 		text := want.Prefix + want.Key + string(want.PrefixBase64) + string(want.KeyBase64)
 		if q := b.got; q.Text != text || q.Values != want.Values || q.Initial != want.Initial ||
 			(q.Cursor != nil) != (want.Cursor != "" && want.Cursor != resyncPosition) {

@@ -19,11 +19,13 @@ func TestGetPutDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{})
 		n.do("GET", "/v1/kv/a", "").want(t, 404, "key-not-found")
+
 		created := n.do("PUT", "/v1/kv/a", "one").want(t, 201, "")
 		tag := created.Header.Get("ETag")
 		if tag != `"0badcafe-1"` {
 			t.Fatalf("PUT: got ETag %s, want \"0badcafe-1\"", tag)
 		}
+
 		got := n.do("GET", "/v1/kv/a", "").want(t, 200, "")
 		for name, want := range map[string]string{
 			"ETag": tag, "Content-Length": "3", "Cache-Control": "no-cache", "Holdfast-Node": "n4", "Holdfast-Role": "none",
@@ -36,13 +38,16 @@ func TestGetPutDelete(t *testing.T) {
 		if string(got.body) != "one" {
 			t.Fatalf("GET: got %q, want %q", got.body, "one")
 		}
+
 		if head := n.do("HEAD", "/v1/kv/a", "").want(t, 200, ""); len(head.body) != 0 || head.Header.Get("Content-Length") != "3" {
 			t.Fatalf("HEAD: got body %q with %v, want no body and length 3", head.body, head.Header)
 		}
+
 		n.do("PUT", "/v1/kv/a", "").want(t, 200, "")
 		if got := n.do("GET", "/v1/kv/a", "").want(t, 200, ""); len(got.body) != 0 {
 			t.Fatalf("GET of an empty value: got %q", got.body)
 		}
+
 		if d := n.do("DELETE", "/v1/kv/a", "").want(t, 204, ""); d.Header.Get("Holdfast-Existed") != "true" {
 			t.Fatalf("DELETE of an existing key: got %v, want Holdfast-Existed: true", d.Header)
 		}
@@ -50,6 +55,7 @@ func TestGetPutDelete(t *testing.T) {
 			t.Fatalf("DELETE of a missing key: got %v, want Holdfast-Existed: false", d.Header)
 		}
 		n.do("HEAD", "/v1/kv/a", "").want(t, 404, "")
+
 		n.fakeBackend.mu.Lock()
 		if len(n.fakeBackend.openRequests) != 0 {
 			t.Errorf("open request IDs: got %v, want none", n.fakeBackend.openRequests)
@@ -67,19 +73,23 @@ func TestConditions(t *testing.T) {
 		if taken.Header.Get("ETag") != first {
 			t.Fatalf("412: got ETag %q, want the current one, %q", taken.Header.Get("ETag"), first)
 		}
+
 		second := n.do("PUT", "/v1/kv/k", "2", "If-Match", first).want(t, 200, "").Header.Get("ETag")
 		n.do("PUT", "/v1/kv/k", "3", "If-Match", first).want(t, 412, "precondition-failed")
 		n.do("PUT", "/v1/kv/k", "3", "If-Match", `"other", `+second).want(t, 200, "")
 		n.do("PUT", "/v1/kv/k", "3", "If-Match", "*").want(t, 200, "")
 		n.do("DELETE", "/v1/kv/k", "", "If-Match", first, "If-Match", second).want(t, 412, "")
+
 		current := n.do("HEAD", "/v1/kv/k", "").Header.Get("ETag")
 		n.do("GET", "/v1/kv/k", "", "If-None-Match", first).want(t, 200, "")
 		if r := n.do("GET", "/v1/kv/k", "", "If-None-Match", first+`,W/`+current).want(t, 304, ""); r.Header.Get("ETag") != current {
 			t.Fatalf("304: got ETag %q, want %q", r.Header.Get("ETag"), current)
 		}
 		n.do("GET", "/v1/kv/k", "", "If-Match", first).want(t, 412, "precondition-failed")
+
 		n.do("PUT", "/v1/kv/k", "4", "If-Match", `W/`+current).want(t, 412, "precondition-failed")
 		n.do("PUT", "/v1/kv/k", "4", "If-None-Match", current).want(t, 412, "precondition-failed")
+
 		n.do("DELETE", "/v1/kv/k", "", "If-Match", current).want(t, 204, "")
 		absent := n.do("PUT", "/v1/kv/k", "5", "If-Match", "*").want(t, 412, "precondition-failed")
 		if absent.Header.Get("ETag") != "" {
@@ -107,12 +117,14 @@ func TestKeysMayHaveAnyBytes(t *testing.T) {
 			if a := n.sendRequest(r); a.StatusCode != 201 {
 				t.Fatalf("path %q: got %d %s, want 201", path, a.StatusCode, a.body)
 			}
+
 			n.fakeBackend.mu.Lock()
 			if got := string(n.fakeBackend.sent[len(n.fakeBackend.sent)-1].Key); got != key {
 				t.Errorf("path %q: got key %q, want %q", path, got, key)
 			}
 			n.fakeBackend.mu.Unlock()
 		}
+
 		n.do("GET", "/v1/kv/", "").want(t, 400, "empty-key")
 		n.do("GET", "/v1/kv/"+strings.Repeat("k", request.MaxKeySize+1), "").want(t, 400, "key-too-long")
 
@@ -176,12 +188,14 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 				t.Errorf("%s %s: got Allow %q, want GET and HEAD in it", test.method, test.path, r.Header.Get("Allow"))
 			}
 		}
+
 		n.do("PUT", "/v1/kv/a", "1234567890").want(t, 201, "")
 		r, err := http.NewRequest("PUT", n.url+"/v1/kv/b", struct{ *strings.Reader }{strings.NewReader(strings.Repeat("x", 11))})
 		if err != nil {
 			t.Fatal(err)
 		}
 		n.sendRequest(r).want(t, 413, "value-too-large") // chunked, because the length is unknown
+
 		r, err = http.NewRequest("PUT", n.url+"/v1/kv/b", struct{ *strings.Reader }{strings.NewReader(strings.Repeat("x", 10))})
 		if err != nil {
 			t.Fatal(err)
@@ -217,6 +231,7 @@ func TestExplain(t *testing.T) {
 			n := serve(t, newFakeBackend(partition.NodeID(test.self)), Limits{})
 			w := n.do("PUT", "/v1/kv/a", "v", "Holdfast-Explain", "1").want(t, 201, "")
 			r := n.do("GET", "/v1/kv/a", "", "Holdfast-Explain", "1").want(t, 200, "")
+
 			if got := w.Header.Get("Holdfast-Route"); got != test.write {
 				t.Errorf("write at %s: got %q, want %q", test.self, got, test.write)
 			}
@@ -226,6 +241,7 @@ func TestExplain(t *testing.T) {
 			if got := w.Header.Get("Server-Timing"); !strings.HasPrefix(got, "body;dur=") {
 				t.Errorf("got Server-Timing %q, want a list that starts with the body", got)
 			}
+
 			if got := n.do("GET", "/v1/kv/a", "").Header.Get("Holdfast-Route"); got != "" {
 				t.Errorf("without Holdfast-Explain: got Holdfast-Route %q, want none", got)
 			}

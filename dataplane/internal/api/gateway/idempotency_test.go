@@ -23,6 +23,7 @@ func TestFingerprint(t *testing.T) {
 	}
 	first := base()
 	was := newIdempotency("", "name", &first)
+
 	for name, edit := range map[string]func(op *replica.Operation){
 		"method":           func(op *replica.Operation) { op.Action = replica.Delete },
 		"body":             func(op *replica.Operation) { op.Value = []byte("w") },
@@ -40,6 +41,8 @@ func TestFingerprint(t *testing.T) {
 				name, got.ID, got.Fingerprint, was.ID, was.Fingerprint)
 		}
 	}
+
+	// The order of the tags and their repetition do not matter.
 	tags := []entry.ETag{{Lineage: 1, Sequence: 2}, {Lineage: 1, Sequence: 3}, {Lineage: 0, Sequence: 9}}
 	one := base()
 	two := base()
@@ -48,12 +51,14 @@ func TestFingerprint(t *testing.T) {
 	if a, b := newIdempotency("", "name", &one), newIdempotency("", "name", &two); *a != *b {
 		t.Errorf("same tags in another order: got %v and %v, want the same", a, b)
 	}
+
 	retried := base()
 	other := base()
 	other.Key = []byte("l")
 	if got := newIdempotency("", "name", &retried); *got != *was {
 		t.Errorf("same request: got %v, want %v", got, was)
 	}
+
 	if newIdempotency("reader", "name", &first).ID == was.ID || newIdempotency("", "name", &other).ID == was.ID ||
 		newIdempotency("", "another", &retried).ID == was.ID {
 		t.Error("another key or Idempotency-Key gives the same ID")
@@ -83,6 +88,7 @@ func TestTTLAndIdempotencyKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n1")
 		n := serve(t, f, Limits{})
+
 		n.do("PUT", "/v1/kv/a?ttl=1m30s", "v", "Idempotency-Key", "name").want(t, 201, "")
 		n.do("PUT", "/v1/kv/a", "v").want(t, 200, "")
 		f.mu.Lock()
@@ -92,6 +98,7 @@ func TestTTLAndIdempotencyKey(t *testing.T) {
 		if with.TTL != 90*time.Second || with.Idempotency == nil || without.TTL != 0 || without.Idempotency != nil {
 			t.Errorf("with both: sent %v and %v; without: sent %v and %v", with.TTL, with.Idempotency, without.TTL, without.Idempotency)
 		}
+
 		for outcome, want := range map[replica.Outcome]struct {
 			status int
 			code   string
@@ -117,6 +124,7 @@ func TestPatchChangesOnlyTTL(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{})
 		n.do("PATCH", "/v1/kv/k?ttl=1h", "").want(t, 404, "key-not-found")
 		first := n.do("PUT", "/v1/kv/k?ttl=1m", "v", "Content-Type", "text/plain").want(t, 201, "").Header.Get("ETag")
+
 		for query, code := range map[string]string{
 			"": "bad-ttl", "?timeout=1s": "bad-ttl", "?ttl=": "bad-ttl", "?ttl=-1s": "bad-ttl",
 			"?ttl=never": "bad-ttl", "?consistency=stale&ttl=1s": "bad-consistency",
@@ -128,12 +136,14 @@ func TestPatchChangesOnlyTTL(t *testing.T) {
 		if got := n.do("GET", "/v1/kv/k", "").want(t, 200, ""); got.Header.Get("ETag") != first || got.Header.Get("Holdfast-Expires-In") != "60.000" {
 			t.Errorf("after rejected requests: got %v, want ETag %s and 60 s", got.Header, first)
 		}
+
 		patched := n.do("PATCH", "/v1/kv/k?ttl=1h", "", "If-Match", first).want(t, 200, "").Header.Get("ETag")
 		got := n.do("GET", "/v1/kv/k", "").want(t, 200, "")
 		if h := got.Header; string(got.body) != "v" || h.Get("ETag") != patched || patched == first ||
 			h.Get("Holdfast-Expires-In") != "3600.000" || h.Get("Content-Type") != "text/plain" {
 			t.Errorf("after a PATCH: got %q with %v, want the same value with ETag %s, for an hour", got.body, h, patched)
 		}
+
 		n.do("PATCH", "/v1/kv/k?ttl=none", "").want(t, 200, "")
 		if got := n.do("GET", "/v1/kv/k", "").want(t, 200, ""); got.Header.Get("Holdfast-Expires-In") != "" {
 			t.Errorf("after ttl=none: the value expires in %s s", got.Header.Get("Holdfast-Expires-In"))
@@ -160,6 +170,7 @@ func TestFormatIsReturned(t *testing.T) {
 				headers = append(headers, "Content-Encoding", test.encoding)
 			}
 			n.do("PUT", "/v1/kv/k", "the bytes", headers...)
+
 			for _, method := range []string{"GET", "HEAD"} {
 				got := n.do(method, "/v1/kv/k", "", "Accept-Encoding", "identity").want(t, 200, "")
 				if h := got.Header; h.Get("Content-Type") != test.wantType || h.Get("Content-Encoding") != test.wantEncoding ||

@@ -47,6 +47,7 @@ func TestHandwrittenJSON(t *testing.T) {
 		if rapid.Bool().Draw(t, "empty value") {
 			i.Value = []byte{}
 		}
+
 		compare := func(reference any, write func(*jsonWriter)) {
 			if got, want := encoded(write), httpguard.MarshalJSON(reference); !bytes.Equal(got, want) {
 				t.Fatalf("got  %s\nwant %s", got, want)

@@ -17,6 +17,7 @@ func TestMemoryIsReservedBeforeLargeRead(t *testing.T) {
 		const value = 1 << 20
 		n := serve(t, f, Limits{MaxValueBytes: value, ResponseMemory: value})
 		tag := n.do("PUT", "/v1/kv/a", strings.Repeat("x", value)).want(t, 201, "").Header.Get("ETag")
+
 		// read returns the MaxValueSize of each operation that the request caused.
 		read := func(method string, status int, headers ...string) (sizes []int) {
 			t.Helper()
@@ -31,9 +32,11 @@ func TestMemoryIsReservedBeforeLargeRead(t *testing.T) {
 			}
 			return sizes
 		}
+
 		if sizes := read("GET", 200); len(sizes) != 2 || sizes[0] != smallValueSize || sizes[1] != value {
 			t.Errorf("GET: sent reads with MaxValueSize %v, want %d and %d", sizes, smallValueSize, value)
 		}
+
 		for _, headers := range [][]string{{"If-None-Match", tag}, {"If-Match", `"0-1"`}} {
 			if sizes := read("GET", map[string]int{"If-None-Match": 304, "If-Match": 412}[headers[0]], headers...); len(sizes) != 1 {
 				t.Errorf("GET with %v: sent %d reads, want 1", headers, len(sizes))
@@ -43,6 +46,7 @@ func TestMemoryIsReservedBeforeLargeRead(t *testing.T) {
 			t.Errorf("HEAD: sent %d reads, want 1", len(sizes))
 		}
 		waittest.Within(t, soon, "all memory is released", n.isMemoryFree)
+
 		if !n.gateway.requests.ResponseMemory.TryReserve(1) {
 			t.Fatal("TryReserve failed with an empty budget")
 		}

@@ -35,6 +35,7 @@ func TestLimitsAreInclusive(t *testing.T) {
 				t.Errorf("%s: got %d %s, want it allowed: %v", test.query, got.StatusCode, got.body, test.allowed)
 			}
 		}
+
 		for length, allowed := range map[int]bool{1: true, maxIdempotencyKey: true, maxIdempotencyKey + 1: false} {
 			key := fmt.Sprintf("%0*d", length, 0)
 			if got := n.do("PUT", "/v1/kv/a", "v", "Idempotency-Key", key); (got.StatusCode/100 == 2) != allowed {

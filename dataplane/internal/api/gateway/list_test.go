@@ -26,6 +26,7 @@ func TestListPages(t *testing.T) {
 		for _, key := range []string{"a", "b/1", "b/2", "c", "\xff"} {
 			n.do("PUT", "/v1/kv/"+strings.ReplaceAll(key, "\xff", "%ff")+"?ttl=1m", "of "+key, "Content-Type", "text/plain").want(t, 201, "")
 		}
+
 		for query, want := range map[string]string{
 			"":                             `a b/1 b/2 c ""`,
 			"?limit=2":                     `a b/1 next=b/1`,
@@ -45,6 +46,7 @@ func TestListPages(t *testing.T) {
 			if err := json.Unmarshal(r.body, &page); err != nil {
 				t.Fatalf("%s: %v in %s", query, err, r.body)
 			}
+
 			var got []string
 			for _, i := range page.Items {
 				if i.Key.Text == "" {
@@ -56,6 +58,7 @@ func TestListPages(t *testing.T) {
 					t.Errorf("%s: got item %+v", query, i)
 				}
 			}
+
 			if page.Next != "" {
 				got = append(got, "next="+page.Next)
 			}
@@ -66,6 +69,7 @@ func TestListPages(t *testing.T) {
 				t.Errorf("%s: got %s, want %s", query, strings.Join(got, " "), want)
 			}
 		}
+
 		for query, code := range map[string]string{
 			"?limit=0": "bad-limit", "?limit=10001": "bad-limit", "?limit=x": "bad-limit",
 			"?delimiter=": "bad-delimiter", "?delimiter=" + strings.Repeat("x", 65): "bad-delimiter",
@@ -96,6 +100,7 @@ func TestListGroups(t *testing.T) {
 			for key := range strings.SplitSeq(test.keys, " ") {
 				n.do("PUT", "/v1/kv/"+url.PathEscape(key), "v").want(t, 201, "")
 			}
+
 			var got []string
 			for after := test.after; ; {
 				var page listPage
@@ -112,6 +117,7 @@ func TestListGroups(t *testing.T) {
 				}
 				got = append(got, "|")
 			}
+
 			if strings.Join(got, " ") != test.want {
 				t.Errorf("%q with %s: got %q, want %q", test.keys, test.query, got, test.want)
 			}
@@ -127,12 +133,14 @@ func TestListStream(t *testing.T) {
 		for i := range 25 {
 			n.do("PUT", fmt.Sprintf("/v1/kv/k%02d", i), "v").want(t, 201, "")
 		}
+
 		n.do("GET", "/v1/kv?limit=10", "", "Accept", "application/x-ndjson").want(t, 400, "bad-limit")
 		r := n.do("GET", "/v1/kv?values=true", "", "Accept", "text/plain", "Accept", "application/x-ndjson").want(t, 200, "")
 		lines := strings.Split(strings.TrimSpace(string(r.body)), "\n")
 		if len(lines) != 26 || lines[25] != `{"end":true}` || !strings.Contains(lines[24], `"key":"k24"`) || !strings.Contains(lines[24], `"value":"v"`) {
 			t.Errorf("got %d lines, which end with %q; want 25 keys and the end", len(lines), lines[max(0, len(lines)-2):])
 		}
+
 		f.mu.Lock()
 		f.listFails = true
 		f.mu.Unlock()
@@ -147,6 +155,7 @@ func TestDeletePrefix(t *testing.T) {
 		for i := range 25 {
 			n.do("PUT", fmt.Sprintf("/v1/kv/k%02d", i), "v").want(t, 201, "")
 		}
+
 		for query, code := range map[string]string{
 			"": "confirmation-needed", "?prefix=": "confirmation-needed",
 			"?prefix=&confirm=all": "bad-parameter", "?confirm=all&prefix_base64=aw==": "bad-parameter",
@@ -155,6 +164,7 @@ func TestDeletePrefix(t *testing.T) {
 			n.do("DELETE", "/v1/kv"+query, "").want(t, 400, code)
 		}
 		n.do("DELETE", "/v1/kv?prefix=k", "", "If-Match", "*").want(t, 400, "unsupported-condition")
+
 		for _, want := range []string{`{"deleted":10,"next":"k09"}`, `{"deleted":10,"next":"k19"}`, `{"deleted":5}`} {
 			query, _, _ := strings.Cut(want, ",")
 			after := map[string]string{`{"deleted":5}`: "&after=k19"}[want]
@@ -162,6 +172,8 @@ func TestDeletePrefix(t *testing.T) {
 				t.Errorf("%s: got %s, want %s", query, r.body, want)
 			}
 		}
+
+		// The primary first does not respond, and then rejects the deletion.
 		n.do("PUT", "/v1/kv/other", "v").want(t, 201, "")
 		n.mu.Lock()
 		n.send = func(partition.NodeID, replica.Operation, func(replica.Response, routing.Delivery)) {}
@@ -175,12 +187,15 @@ func TestDeletePrefix(t *testing.T) {
 			n.mu.Unlock()
 			n.do(http.MethodDelete, "/v1/kv?prefix=o&timeout=50ms", "").want(t, status, "")
 		}
+
 		n.mu.Lock()
 		n.send = nil
 		n.mu.Unlock()
 		if r := n.do(http.MethodDelete, "/v1/kv?confirm=all", "").want(t, 200, ""); !reflect.DeepEqual(strings.TrimSpace(string(r.body)), `{"deleted":1}`) {
 			t.Errorf("delete all: got %s, want 1 key", r.body)
 		}
+
+		// Every request that was run is noted under its prefix, including those that failed.
 		stopped, stop := context.WithCancel(t.Context())
 		stop()
 		noted := map[string][3]int64{}
@@ -209,6 +224,7 @@ func TestWaitingListsLeaveMemoryToReads(t *testing.T) {
 		f.values["healthy"] = fakeValue{value: make([]byte, 100<<10), sequence: 1}
 		f.listFails = true
 		n := serve(t, f, Limits{})
+
 		var lists sync.WaitGroup
 		for range 200 {
 			lists.Go(func() { n.do("GET", "/v1/kv?values=true&timeout=5s", "").want(t, 503, "unavailable") })

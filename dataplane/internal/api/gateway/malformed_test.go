@@ -72,10 +72,12 @@ func TestMalformedHTTP(t *testing.T) {
 				t.Errorf("%.40q: got %d %s, want %d", test.bytes, r.StatusCode, body, test.status)
 			}
 		}
+
 		r, body := n.sendRaw(t, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n")
 		if r.StatusCode != 400 || !strings.Contains(body, `"code":"bad-body"`) {
 			t.Errorf("malformed body: got %d %s, want 400 bad-body", r.StatusCode, body)
 		}
+
 		n.do("GET", "/livez", "").want(t, 200, "")
 	})
 }
@@ -87,6 +89,7 @@ func TestStalledUploads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, value = 500, 1 << 20
 		n := serve(t, newFakeBackend("n4"), Limits{MaxValueBytes: value, RequestMemory: 8 * value, BodyStallTimeout: 30 * time.Second})
+
 		part := strings.Repeat("x", 60<<10)
 		var stalled sync.WaitGroup
 		for i := range clients {
@@ -97,6 +100,7 @@ func TestStalledUploads(t *testing.T) {
 		}
 		stalled.Wait()
 		waittest.Within(t, soon, "the uploads have used up the memory", hasWaiting(n.gateway.requests.RequestMemory))
+
 		waittest.Within(t, soon, "a small value is accepted", func() bool { return n.do("PUT", "/v1/kv/small", "v").StatusCode < 300 })
 		large := strings.Repeat("y", value)
 		waittest.Within(t, soon, "a large value is accepted", func() bool { return n.do("PUT", "/v1/kv/large", large).StatusCode < 300 })
@@ -129,6 +133,7 @@ func TestSlowUploadSucceeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{BodyStallTimeout: time.Second, MinBodyRate: 1})
 		c := n.dial(t)
+
 		const parts, size = 11, 20 << 10
 		fmt.Fprintf(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n", parts*size)
 		ticker := time.NewTicker(100 * time.Millisecond)
@@ -140,6 +145,7 @@ func TestSlowUploadSucceeds(t *testing.T) {
 		if r, body := readResponse(t, c); r.StatusCode != 201 {
 			t.Fatalf("PUT: got %d %s, want 201", r.StatusCode, body)
 		}
+
 		io.WriteString(c, "GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n\r\n")
 		if r, body := readResponse(t, c); r.StatusCode != 200 || len(body) != parts*size {
 			t.Fatalf("GET on the same connection: got %d with %d bytes, want 200 with %d", r.StatusCode, len(body), parts*size)

@@ -14,6 +14,7 @@ func TestOpenAPIDocumentMatchesRoutesAndTypes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		openapitest.CheckRoutes(t, "nodes", serve(t, newFakeBackend("n4"), Limits{}).gateway.router)
+
 		for name, value := range map[string]any{
 			"Problem":         httpguard.Problem{},
 			"Report":          status.Report{},

@@ -23,6 +23,7 @@ func TestPanicIsLoggedAndReleasesMemory(t *testing.T) {
 		var log bytes.Buffer
 		f.log = slog.New(slog.NewTextHandler(&log, nil))
 		n := serve(t, f, Limits{})
+
 		for _, size := range []int{1, 100 << 10} {
 			c := n.dial(t)
 			body := strings.Repeat("x", size)
@@ -33,10 +34,12 @@ func TestPanicIsLoggedAndReleasesMemory(t *testing.T) {
 				t.Error("got a response after the handler panicked")
 			}
 		}
+
 		waittest.Within(t, soon, "the memory is released", n.isMemoryFree)
 		if err := n.gateway.Close(); err != nil { // the log is complete after Close
 			t.Error(err)
 		}
+
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if len(f.openRequests) > 0 {

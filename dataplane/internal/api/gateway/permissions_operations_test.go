@@ -44,6 +44,7 @@ func TestVerbsOfNestedOperations(t *testing.T) {
 		all := []access.Verbs{r, w, access.List, access.Watch, r | w}
 		n := protect(t, all...)
 		n.runTransactions()
+
 		const check = `"checks":[{"key":"a/k","exists":true}]`
 		for _, test := range []struct {
 			path, body string
@@ -73,6 +74,7 @@ func TestVerbsOfNestedOperations(t *testing.T) {
 				}
 			}
 		}
+
 		// One key without the permission denies a whole transaction, in either branch, before anything is sent.
 		before := n.attempts()
 		for _, body := range []string{
@@ -86,6 +88,7 @@ func TestVerbsOfNestedOperations(t *testing.T) {
 		if n.attempts() != before {
 			t.Error("a denied transaction was sent")
 		}
+
 		r1 := n.as("write", "POST", "/v1/batch", `{"operations":[{"op":"put","key":"b","value":""},{"op":"put","key":"a/k","value":""}]}`,
 			"Content-Type", jsonHeader).want(t, 200, "")
 		if text := string(r1.body); !strings.Contains(text, `[{"status":403,"code":"permission-denied","detail":"token/`) ||
@@ -122,6 +125,7 @@ func TestVerbsOfWatches(t *testing.T) {
 		const w, l, r = access.Watch, access.List, access.Read
 		all := []access.Verbs{r, w, l, access.Write, w | l, w | r, w | l | r}
 		n := protect(t, all...)
+
 		for query, needs := range map[string]access.Verbs{
 			"?prefix=a/": w, "?key=a/k": w, "?prefix=a/&values=true": w | r, "?prefix=a/&initial=true": w | l,
 			"?prefix_base64=YS8=&initial=true&values=true": w | l | r,
@@ -133,6 +137,7 @@ func TestVerbsOfWatches(t *testing.T) {
 				}
 			}
 		}
+
 		for _, query := range []string{"?prefix=a", "?prefix=", "?key=b"} {
 			n.as("read-list-watch", "GET", "/v1/watch"+query, "").want(t, 403, "permission-denied")
 		}
@@ -160,6 +165,7 @@ func TestWatchesEndWhenDenied(t *testing.T) {
 				cursor := s.want("synced").Cursor
 				waiting := inBackground(t, func() response { return n.do("GET", "/v1/kv/a/k?wait=50s", "", "Authorization", authorization) })
 				waittest.Within(t, soon, "both wait", func() bool { return n.gateway.openWatches() == 2 })
+
 				n.change(access.SetUser{User: access.User{Name: "other", Role: "viewer"}}) // does not matter here
 				began := time.Now()
 				n.change(test.change(n))
@@ -212,6 +218,7 @@ func TestWatchEndsWhenDeniedDuringLargeMessage(t *testing.T) {
 		n := addTokens(node, []access.Verbs{access.Read | access.Watch})
 		s := n.watch(t, "GET", "/v1/watch?key=a/x&values=true", "", "Authorization", "Bearer "+n.tokens["read-watch"])
 		synctest.Wait()
+
 		n.change(access.SetRole{Role: access.Role{Name: "read-watch"}})
 		var taken int64
 		for range 20 { // the client takes 2 MiB in each second
@@ -219,6 +226,7 @@ func TestWatchEndsWhenDeniedDuringLargeMessage(t *testing.T) {
 			part, _ := io.CopyN(io.Discard, s.in, 200<<10)
 			taken += part
 		}
+
 		if open := n.gateway.openWatches(); open != 0 || taken < 1<<20 {
 			t.Errorf("2s after the revocation: got %d open watches and %d bytes, want none and a part of the message", open, taken)
 		}

@@ -97,6 +97,7 @@ func TestPermissionsOfRoutes(t *testing.T) {
 			"/v1/txn":   `{"then":[{"op":"get","key":"a"}]}`,
 			"/v1/watch": `{"prefix":"a"}`,
 		}
+
 		roles := map[string][]string{
 			"none":    {"", "none", "view", "operate", "job"},
 			"any":     {"none", "view", "operate", "job"},
@@ -104,6 +105,7 @@ func TestPermissionsOfRoutes(t *testing.T) {
 			"operate": {"operate"},
 			"backup":  {"job"},
 		}
+
 		err := chi.Walk(n.gateway.router, func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
 			permission := openapitest.PermissionOf(t, method, route)
 			path := strings.NewReplacer("{id}", "3", "{profile}", "goroutine", "*", "a").Replace(route) +
@@ -118,6 +120,7 @@ func TestPermissionsOfRoutes(t *testing.T) {
 				if role != "" {
 					headers = append(headers, "Authorization", "Bearer "+n.tokens[role])
 				}
+
 				got := n.do(method, path, body, headers...)
 				denial := 403
 				if role == "" {
@@ -131,6 +134,7 @@ func TestPermissionsOfRoutes(t *testing.T) {
 			}
 			return nil
 		})
+
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -145,6 +149,7 @@ func TestVerbsOfOperations(t *testing.T) {
 		all := []access.Verbs{r, w, l, access.Watch, r | w, r | l, w | l}
 		n := protect(t, all...)
 		n.do("PUT", "/v1/kv/a/k", "v").want(t, 401, "unauthenticated")
+
 		for _, test := range []struct {
 			method, path string
 			needs        access.Verbs
@@ -167,6 +172,7 @@ func TestVerbsOfOperations(t *testing.T) {
 				}
 			}
 		}
+
 		// Permissions for a prefix do not reach beyond it. A wider list is denied, and not filtered.
 		for _, path := range []string{"/v1/kv/a", "/v1/kv/b", "/v1/kv/a%2e", "/v1/kv?prefix=a", "/v1/kv", "/v1/kv?after=a/"} {
 			n.as("read-list", "GET", path, "").want(t, 403, "permission-denied")
@@ -183,6 +189,7 @@ func TestGrantsDoNotReachOtherDatabases(t *testing.T) {
 		for i, prefix := range []string{".", ".h", "a/", ".holdfast/db/", ".holdfast/db/1", ".holdfast/db/0/", ".holdfast/db/10/", ".holdfast/db/1/"} {
 			role := "role" + strings.Repeat("x", i)
 			n.addToken(role, access.NoCapability, access.Grant{Prefix: prefix, Verbs: access.AllVerbs})
+
 			if strings.HasPrefix(prefix, ".holdfast/db/1/") {
 				n.as(role, "GET", "/v1/kv/"+key, "").want(t, 404, "key-not-found")
 			} else {
@@ -192,6 +199,7 @@ func TestGrantsDoNotReachOtherDatabases(t *testing.T) {
 				n.as(role, "GET", "/v1/watch?key="+key, "").want(t, 403, "permission-denied")
 				n.as(role, "POST", "/v1/txn", `{"then":[{"op":"get","key":"`+key+`"}]}`, "Content-Type", jsonHeader).want(t, 403, "permission-denied")
 			}
+
 			for _, wide := range []string{".", ".h", ".holdfast/db/", ".holdfast/db/1"} {
 				n.as(role, "GET", "/v1/kv?prefix="+wide, "").want(t, 403, "permission-denied")
 				n.as(role, "DELETE", "/v1/kv?prefix="+wide, "").want(t, 403, "permission-denied")
@@ -214,6 +222,7 @@ func TestResponsesHideExistence(t *testing.T) {
 			}
 			return fmt.Sprint(r.StatusCode, h, strings.ReplaceAll(string(r.body), "absent", "exists"))
 		}
+
 		for _, role := range []string{"write", "none"} {
 			for _, method := range []string{"PUT", "DELETE", "GET", "HEAD", "PATCH"} {
 				for _, headers := range [][]string{{"Holdfast-Explain", "1"}, {"If-None-Match", "*"}, {"If-Match", "*"}} {
@@ -231,6 +240,7 @@ func TestResponsesHideExistence(t *testing.T) {
 				}
 			}
 		}
+
 		if got := n.as("read-write", "DELETE", "/v1/kv/a/absent", "").Header.Get("Holdfast-Existed"); got != "false" {
 			t.Errorf("a caller that may read: got Holdfast-Existed %q, want false", got)
 		}
@@ -246,6 +256,7 @@ func TestDeletionsHideAbsence(t *testing.T) {
 		for role, isHidden := range map[string]bool{"write": true, "read-write": false} {
 			n.as(role, "DELETE", "/v1/kv/a/absent", "").want(t, 204, "")
 			n.as(role, "POST", "/v1/batch", `{"operations":[{"op":"delete","key":"a/absent"}]}`, "Content-Type", jsonHeader).want(t, 200, "")
+
 			n.mu.Lock()
 			if len(n.sent) != 2 {
 				t.Errorf("%s: got %d operations, want 2", role, len(n.sent))
@@ -277,11 +288,13 @@ func TestStreamEndsWhenDenied(t *testing.T) {
 				<-proceed
 			}
 		}
+
 		lines := make(chan string)
 		go func() {
 			body := string(n.as("list", "GET", "/v1/kv?prefix=a/", "", "Accept", "application/x-ndjson").body)
 			lines <- body[strings.LastIndexByte(strings.TrimSpace(body), '\n')+1:]
 		}()
+
 		<-started
 		n.change(access.SetRole{Role: access.Role{Name: "list"}})
 		close(proceed)
@@ -313,8 +326,10 @@ func TestWaitEndsWhenDenied(t *testing.T) {
 			if !hasPrimary {
 				n.setMap(newFakeMap(2, 2, ""))
 			}
+
 			got := inBackground(t, func() response { return n.as("read", "GET", "/v1/kv/a/x?wait=50s", "") })
 			advance(time.Second)
+
 			began := time.Now()
 			n.change(access.SetRole{Role: access.Role{Name: "read"}})
 			got().want(t, 403, "permission-denied")
@@ -335,11 +350,13 @@ func TestShortRequestOutlastsPermissionUntilTimeout(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := protect(t, access.Read|access.Write)
 			n.setMap(newFakeMap(2, 2, ""))
+
 			method, path, _ := strings.Cut(request, " ")
 			began := time.Now()
 			got := inBackground(t, func() response {
 				return n.as("read-write", method, path+"?timeout=60s", body, "Content-Type", jsonHeader)
 			})
+
 			advance(time.Second)
 			n.change(access.SetRole{Role: access.Role{Name: "read-write"}})
 			if r := got(); !bytes.Contains(r.body, []byte(`"code":"unavailable"`)) || time.Since(began) > 61*time.Second {
@@ -376,6 +393,7 @@ func TestSlowBodyIsAuthorizedAgain(t *testing.T) {
 			"POST /v1/batch": `{"operations":[{"op":"put","key":"a/x","value":""}]}`,
 			"POST /v1/txn":   `{"then":[{"op":"put","key":"a/x","value":""}]}`,
 		}
+
 		conns := map[string]net.Conn{}
 		for request, body := range bodies {
 			c := n.dial(t)
@@ -388,9 +406,11 @@ func TestSlowBodyIsAuthorizedAgain(t *testing.T) {
 				t.Fatalf("got %d %s, want 100", r.StatusCode, text)
 			}
 		}
+
 		begun := time.Now()
 		waittest.Within(t, soon, "the bodies to be slow", func() bool { return time.Since(begun) > slowBodyTime })
 		n.change(access.SetRole{Role: access.Role{Name: "write"}})
+
 		for request, c := range conns {
 			fmt.Fprint(c, bodies[request])
 			if r, text := readResponse(t, c); !strings.Contains(text, "permission-denied") {
@@ -440,12 +460,14 @@ func TestLargeResultsEndWhenDenied(t *testing.T) {
 					done(a, routing.Replied)
 				}
 			}
+
 			c := n.dial(t)
 			fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nContent-Type: application/json\r\n"+
 				"Content-Length: %d\r\n\r\n%s", path, n.tokens["read"], len(body), body)
 			if _, err := io.ReadFull(c, make([]byte, 1<<10)); err != nil {
 				t.Fatal(err)
 			}
+
 			n.change(access.SetRole{Role: access.Role{Name: "read"}})
 			synctest.Wait()
 			_ = c.SetReadDeadline(time.Now().Add(10 * time.Second))

@@ -98,6 +98,7 @@ func TestSlowReaderGetsWholeValue(t *testing.T) {
 		f.values["small"] = fakeValue{value: []byte("s"), sequence: 2}
 		_, c := servePipes(t, f, Limits{})
 		in := bufio.NewReader(c)
+
 		began := time.Now()
 		for range 2 {
 			r := sendGet(t, c, in, "large")
@@ -107,6 +108,7 @@ func TestSlowReaderGetsWholeValue(t *testing.T) {
 					t.Fatalf("after %v and %d bytes: got %v, want the whole value", time.Since(began), value-left+int(n), err)
 				}
 			}
+
 			if b, err := io.ReadAll(sendGet(t, c, in, "small").Body); err != nil || string(b) != "s" {
 				t.Fatalf("next request on the connection: got %q, %v, want %q", b, err, "s")
 			}
@@ -140,17 +142,20 @@ func TestStalledReaderIsDisconnectedOnAnyRequest(t *testing.T) {
 			f.values["small"] = fakeValue{value: []byte("s"), sequence: 2}
 			g, c := servePipes(t, f, Limits{WriteStallTimeout: time.Minute})
 			in := bufio.NewReader(c)
+
 			for range before {
 				if _, err := io.Copy(io.Discard, sendGet(t, c, in, "small").Body); err != nil {
 					t.Fatal(err)
 				}
 				advance(50 * time.Second)
 			}
+
 			sendGet(t, c, in, "large")
 			synctest.Wait()
 			if g.requests.ResponseMemory.InUse() == 0 {
 				t.Fatal("no memory is reserved for the response")
 			}
+
 			advance(time.Minute + time.Second)
 			synctest.Wait()
 			if g.requests.ResponseMemory.InUse() != 0 {
@@ -181,9 +186,12 @@ func TestReaderIsNotStoppedForSlowPrimary(t *testing.T) {
 			}
 		}
 		g, c := servePipes(t, f, Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: value})
+
 		fmt.Fprint(c, "GET /v1/kv/large HTTP/1.1\r\nHost: localhost\r\n\r\n")
 		response := <-fetched
 		advance(2 * budget.SlowTransferGrace)
+
+		// Another reader waits for the memory that the response holds.
 		granted := make(chan bool)
 		go func() {
 			other := g.requests.ResponseMemory.Add()
@@ -192,6 +200,7 @@ func TestReaderIsNotStoppedForSlowPrimary(t *testing.T) {
 			g.requests.ResponseMemory.Release(other.Reserved())
 			granted <- ok
 		}()
+
 		advance(2 * budget.StopSlowInterval)
 		response()
 		advance(2 * budget.StopSlowInterval)
@@ -216,6 +225,7 @@ func TestBodyTimeLimitsDoNotDependOnSize(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				_, c := servePipes(t, newFakeBackend("n4"), Limits{BodyStallTimeout: time.Second, MinBodyRate: int64(size / 5)})
 				fmt.Fprintf(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", size)
+
 				var sender sync.WaitGroup
 				defer sender.Wait()
 				sender.Go(func() {
@@ -226,6 +236,7 @@ func TestBodyTimeLimitsDoNotDependOnSize(t *testing.T) {
 						}
 					}
 				})
+
 				r, err := http.ReadResponse(bufio.NewReader(c), nil)
 				if err != nil {
 					t.Fatal(err)

@@ -43,6 +43,7 @@ func TestReportHasStats(t *testing.T) {
 		for range 20 {
 			n.do("PUT", "/v1/kv/a", "v")
 		}
+
 		<-time.After(4 * time.Second)
 		r := n.report(t, "")
 		want := status.Stats{
@@ -59,6 +60,7 @@ func TestReportHasStats(t *testing.T) {
 		if !reflect.DeepEqual(r, wantReport) || want.MemoryUsed < 1<<20 {
 			t.Errorf("got %+v, want %+v", r, want)
 		}
+
 		for _, query := range []string{"?with=all", "?with=load,load", "?with=traffic&from=7"} {
 			n.do("GET", "/v1/report"+query, "").want(t, 400, "bad-parameter")
 		}
@@ -97,6 +99,7 @@ func TestWhatCountsAsRequest(t *testing.T) {
 			done(a, routing.Replied)
 		}
 		n := serve(t, f, Limits{})
+
 		n.do("PUT", "/v1/kv/a", "123").want(t, 201, "")
 		n.do("GET", "/v1/kv/a", "").want(t, 200, "")
 		n.do("HEAD", "/v1/kv/a", "").want(t, 200, "")
@@ -110,6 +113,7 @@ func TestWhatCountsAsRequest(t *testing.T) {
 		for _, path := range []string{"/v1/report", "/v1/cluster", "/v1/partitions", "/metrics", "/readyz", "/v1/kv/a?ttl=x"} { // none of these counts
 			n.do("GET", path, "")
 		}
+
 		<-time.After(status.TrafficStep)
 
 		r := n.report(t, "?with=traffic,load,hot-keys")
@@ -140,17 +144,20 @@ func TestHotKeyIsReportedAndExported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{})
+
 		connections := []net.Conn{n.dial(t), n.dial(t)}
 		for i := range 3000 {
 			c := connections[i%2]
 			fmt.Fprint(c, "GET /v1/kv/hot HTTP/1.1\r\nHost: a\r\n\r\n")
 			readResponse(t, c)
 		}
+
 		<-time.After(status.TrafficStep)
 		hot := n.report(t, "").Stats.HotPartition
 		if hot == nil || hot.Partition != partition.OfString("hot", len(n.Map().Partitions)) {
 			t.Fatalf("got %+v, want the partition of the key", hot)
 		}
+
 		if r := n.do("GET", "/metrics", ""); !r.hasLine(fmt.Sprint("holdfast_hot_key_requests_per_second ", hot.Requests)) ||
 			!r.hasLine(fmt.Sprint("holdfast_hot_key_share ", hot.Share)) {
 			t.Errorf("got %s, want the gauges of %+v", r.body, hot)
@@ -164,10 +171,12 @@ func TestNamesOfHotKeysNeedPermissionToList(t *testing.T) {
 		n := protect(t)
 		n.addToken("all", access.NoCapability, access.Grant{Verbs: access.Read})
 		n.addToken("lister", access.View, access.Grant{Prefix: "a/", Verbs: access.List}, access.Grant{Prefix: "b/", Verbs: access.Read})
+
 		for _, key := range []string{"a/secret", "a/secret", "b/secret%ff"} {
 			n.as("all", "GET", "/v1/kv/"+key, "").want(t, 404, "")
 		}
 		n.as("none", "GET", "/v1/kv/denied", "").want(t, 403, "")
+
 		for role, want := range map[string][]string{"view": {"", ""}, "lister": {"a/secret", ""}} {
 			r := n.as(role, "GET", "/v1/report?with=hot-keys", "")
 			if got := reportOf(t, r).LargeCollections; len(got) != 1 || (got[0].Text != "") != (role == "lister") {

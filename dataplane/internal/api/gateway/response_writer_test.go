@@ -46,9 +46,11 @@ func TestWriteDeadlineDoesNotPassBetweenWrites(t *testing.T) {
 		g, c := serveWrappedPipes(t, newFakeBackend("n4"), limits, func(c net.Conn) net.Conn { return &finalDeadlineConn{Conn: c} })
 		g.router.Get("/pauses", pausingHandler)
 		in := bufio.NewReader(c)
+
 		if b, err := io.ReadAll(sendGetPath(t, c, in, "/pauses").Body); err != nil || string(b) != "ab" {
 			t.Fatalf("got %q, %v, want %q", b, err, "ab")
 		}
+
 		fmt.Fprint(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n")
 		for _, status := range []int{100, 201} {
 			r, err := http.ReadResponse(in, nil)

@@ -28,10 +28,12 @@ func TestRestoreKeepsOtherClientsOut(t *testing.T) {
 		}
 		const put = `{"op":"put","key":"a/k","value":""}`
 		remember := `{"op":"remember","key":"a/k","ttl":"1m","value_base64":"` + base64.StdEncoding.EncodeToString(make([]byte, 33)) + `"}`
+
 		if got := send("write", remember); !strings.Contains(string(got.body), "only a restore") {
 			t.Errorf("a result outside a restore: got %s", got.body)
 		}
 		send("all", put, headerRestore, "b").want(t, 503, "unavailable")
+
 		n.setMap(restoringMap())
 		send("all", put).want(t, 503, "unavailable")
 		send("all", put, headerRestore, "another").want(t, 503, "unavailable")
@@ -41,6 +43,7 @@ func TestRestoreKeepsOtherClientsOut(t *testing.T) {
 		if n.attempts() != 0 {
 			t.Errorf("%d rejected operations were sent", n.attempts())
 		}
+
 		send("all", put, headerRestore, "b").want(t, 200, "")
 	})
 }
@@ -111,6 +114,7 @@ func TestWriteCrossesNeitherEndOfRestore(t *testing.T) {
 					next.Partitions[i].Lineage++
 				}
 				f.setMap(old)
+
 				f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 					if op.Epoch != 1 {
 						t.Errorf("%s, node gets the map: %v: got an attempt in epoch %d", name, getsMap, op.Epoch)
@@ -120,6 +124,7 @@ func TestWriteCrossesNeitherEndOfRestore(t *testing.T) {
 					}
 					done(replica.Response{Outcome: replica.NotPrimary, Epoch: 2, Configuration: &next.Partitions[op.Partition]}, routing.Replied)
 				}
+
 				got := serve(t, f, Limits{}).do(c.method, c.path, batch, append(c.headers, "Content-Type", jsonHeader)...)
 				if f.attempts() == 0 || !strings.Contains(string(got.body), `"status":503`) {
 					t.Errorf("%s: got %d attempts and %s, want status 503", name, f.attempts(), got.body)

@@ -31,6 +31,7 @@ func TestMethodsOfEveryRoute(t *testing.T) {
 		f := newFakeBackend("n2")
 		f.values["a"] = fakeValue{value: []byte("v"), sequence: 1}
 		n := serve(t, f, Limits{})
+
 		eachRoute(t, n, func(method, path string) {
 			if method == http.MethodGet && path != "/v1/watch" { // a watch has no end
 				get := n.do("GET", path, "")
@@ -40,6 +41,7 @@ func TestMethodsOfEveryRoute(t *testing.T) {
 						path, get.StatusCode, head.StatusCode, head.Header)
 				}
 			}
+
 			for _, other := range []string{"OPTIONS", "TRACE", "POST"} {
 				if n.gateway.router.Match(chi.NewRouteContext(), other, path) {
 					continue
@@ -78,6 +80,7 @@ func TestCrossOriginRequestsAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n2")
 		n := serve(t, f, Limits{})
+
 		eachRoute(t, n, func(method, path string) {
 			if method != http.MethodGet && method != http.MethodHead {
 				for _, headers := range [][]string{
@@ -87,6 +90,7 @@ func TestCrossOriginRequestsAreRejected(t *testing.T) {
 					n.do(method, path, "", headers...).want(t, 403, "cross-origin")
 				}
 			}
+
 			r, err := http.NewRequestWithContext(t.Context(), method, n.url+path, http.NoBody)
 			if err != nil {
 				t.Fatal(err)
@@ -99,9 +103,11 @@ func TestCrossOriginRequestsAreRejected(t *testing.T) {
 				}
 			}
 		})
+
 		if n := f.attempts(); n > 0 {
 			t.Errorf("the gateway sent %d operations, want 0", n)
 		}
+
 		n.do("PUT", "/v1/kv/a", "v", "Origin", n.url, "Sec-Fetch-Site", "same-origin").want(t, 201, "")
 	})
 }
@@ -111,6 +117,7 @@ func TestErrorDetails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{MaxValueBytes: 1000, RequestMemory: 1000})
 		tag := n.do("PUT", "/v1/kv/a", "v").want(t, 201, "").Header.Get("ETag")
+
 		for _, r := range []struct {
 			response
 			words string
@@ -124,6 +131,7 @@ func TestErrorDetails(t *testing.T) {
 				t.Errorf("got %s, want %q in it", r.body, r.words)
 			}
 		}
+
 		if r := n.do("PUT", "/v1/kv/a", "w", "If-Match", `"aW/"`).want(t, 412, ""); strings.Contains(string(r.body), "weak") {
 			t.Errorf("If-Match without a weak tag: got %s", r.body)
 		}

@@ -53,11 +53,13 @@ func serveSecure(t *testing.T, f *fakeBackend, limits Limits, configure ...func(
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	client := openCertificates(t, a, certs.Client, "admin")
 	configure = append(configure, func(o *testOptions) { o.Certificates = openCertificates(t, a, certs.Node, "n4") })
 	n := &secureNode{testNode: serve(t, f, limits, configure...), client: client}
 	n.addr = strings.TrimPrefix(n.url, "http://")
 	n.url = "https://" + n.addr
+
 	connections := n.testNode.client.Transport.(*http.Transport)
 	connections.DialTLSContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		raw, err := connections.DialContext(ctx, network, addr)
@@ -99,6 +101,7 @@ func TestConcurrentStreams(t *testing.T) {
 		n.addToken(team, access.NoCapability, access.Grant{Prefix: team + "/", Verbs: access.Read | access.Write})
 	}
 	n.as("team0", "GET", "/v1/kv/team0/k", "").want(t, 404, "key-not-found") // opens the connection
+
 	var requests sync.WaitGroup
 	for i := range 100 {
 		requests.Go(func() {
@@ -114,6 +117,7 @@ func TestConcurrentStreams(t *testing.T) {
 				if test.status == http.StatusCreated {
 					body = value
 				}
+
 				got := n.as(team, test.method, "/v1/kv/"+test.key, body)
 				partitionOfKey := partition.Of([]byte(test.key), len(n.Map().Partitions)).String()
 				if got.ProtoMajor != 2 || got.StatusCode != test.status || (test.status == 200 && string(got.body) != value) ||
@@ -138,6 +142,7 @@ func TestStalledStreamIsReset(t *testing.T) {
 		f.values["b"] = fakeValue{value: []byte("b"), sequence: 2}
 		n := serveSecure(t, f, Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: value, WriteStallTimeout: time.Second})
 		client := n.http2Client(t)
+
 		stalled, err := client.Get(n.url + "/v1/kv/a")
 		if err != nil {
 			t.Fatal(err)
@@ -146,11 +151,13 @@ func TestStalledStreamIsReset(t *testing.T) {
 		if n.isMemoryFree() {
 			t.Error("no memory is reserved for the value")
 		}
+
 		other, err := client.Get(n.url + "/v1/kv/b")
 		if err != nil || other.StatusCode != http.StatusOK {
 			t.Errorf("other request: got %v, %v", other, err)
 		}
 		other.Body.Close()
+
 		waittest.Within(t, soon, "the memory is released", n.isMemoryFree)
 		if _, err := io.Copy(io.Discard, stalled.Body); err == nil {
 			t.Error("the client got a truncated value without an error")
@@ -169,12 +176,14 @@ func TestStalledBodyOverTLS(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			r.ContentLength = 1 << 20
 			go writer.Write(make([]byte, 1000))
 			resp, err := client.Do(r)
 			if err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
+
 			body, _ := io.ReadAll(resp.Body)
 			resp.Body.Close()
 			writer.Close()
@@ -232,6 +241,7 @@ func TestPlainRequestToSecureNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := serveSecure(t, newFakeBackend("n4"), Limits{})
+
 		client := memnet.NewHTTPClient()
 		resp, err := client.Get("http://" + n.addr + "/v1/kv/a")
 		if err != nil {
@@ -242,6 +252,7 @@ func TestPlainRequestToSecureNode(t *testing.T) {
 		if resp.StatusCode != 400 || !strings.Contains(string(body), "--certs-dir") || resp.Header.Get("Holdfast-Node") != "n4" {
 			t.Errorf("got %s %s, want 400 with --certs-dir", resp.Status, body)
 		}
+
 		plain := serve(t, newFakeBackend("n4"), Limits{})
 		if err := tls.Client(plain.dial(t), &tls.Config{InsecureSkipVerify: true}).HandshakeContext(t.Context()); err == nil {
 			t.Error("a node without certificates accepts TLS")
@@ -260,15 +271,18 @@ func TestRevokedClient(t *testing.T) {
 		n := serveSecure(t, newFakeBackend("n4"), Limits{})
 		idle := n.dialTLS(t)
 		n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
+
 		n.gateway.certificates.SetRevocations(revokedAdmin{})
 		if r := n.do("GET", "/v1/kv/a", ""); r.StatusCode != 0 { // the status is 0 if the connection has just closed
 			r.want(t, 401, "certificate-rejected")
 		}
+
 		began := time.Now()
 		idle.SetReadDeadline(began.Add(10 * time.Second))
 		if _, err := idle.Read(make([]byte, 1)); err == nil || errors.Is(err, net.ErrClosed) || time.Since(began) > 2*time.Second {
 			t.Errorf("idle connection: got %v after %v, want it closed within 2s", err, time.Since(began))
 		}
+
 		if resp, err := n.testNode.client.Get(n.url + "/v1/kv/a"); err == nil {
 			resp.Body.Close()
 			t.Errorf("new connection: got %s, want that the handshake fails", resp.Status)
@@ -286,6 +300,7 @@ func TestStalledStreamsAreLimited(t *testing.T) {
 			n := serveSecure(t, f, Limits{MaxConnections: 20})
 			client := n.http2Client(t)
 			client.Transport.(*http.Transport).HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 1}
+
 			statuses := map[int]int{}
 			for range 50 {
 				response, err := client.Get(n.url + "/v1/kv/a")
@@ -298,6 +313,7 @@ func TestStalledStreamsAreLimited(t *testing.T) {
 			if statuses[200] != 19 || statuses[429] != 31 || n.isMemoryFree() != (size <= 4<<10) {
 				t.Errorf("values of %d bytes: got statuses %v, memory is free: %t; want 19 responses that wait", size, statuses, n.isMemoryFree())
 			}
+
 			n.do("GET", "/v1/kv/a", "").want(t, 429, "too-many-connections")
 			n.do("GET", "/livez", "").want(t, 200, "")
 		})
@@ -350,17 +366,20 @@ func testPause(t *testing.T, protocol string, request [3]string, isRead bool) {
 			n.client = secure.http2Client(t)
 		}
 	}
+
 	n.do("GET", "/livez", "").want(t, 200, "") // opens the connection
 	b.pausesAtMap.Store(isRead)
 	if !isRead {
 		b.paused.Add(int64(time.Hour))
 	}
+
 	r, _ := http.NewRequest(request[0], n.url+request[1], strings.NewReader(request[2]))
 	r.Header.Set("Content-Type", "application/json")
 	if response, err := n.client.Do(r); err == nil {
 		response.Body.Close()
 		t.Errorf("%s over %s: got %s, want no response", request, protocol, response.Status)
 	}
+
 	synctest.Wait()
 	if b.attempts() > 0 {
 		t.Errorf("%s over %s: it was sent to a replica", request, protocol)

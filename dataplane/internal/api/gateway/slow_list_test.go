@@ -24,11 +24,13 @@ func TestSlowListIsStopped(t *testing.T) {
 			}
 			const value = 1 << 20
 			g, c := servePipes(t, f, Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: 4 * value})
+
 			fmt.Fprintf(c, "GET /v1/kv?values=true HTTP/1.1\r\nHost: localhost\r\nAccept: %s\r\n\r\n", accept)
 			r, err := http.ReadResponse(bufio.NewReader(c), nil)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			var reader sync.WaitGroup
 			defer reader.Wait()
 			defer c.Close()
@@ -38,6 +40,7 @@ func TestSlowListIsStopped(t *testing.T) {
 					_, err = io.CopyN(io.Discard, r.Body, 8<<10)
 				}
 			})
+
 			advance(2 * budget.SlowTransferGrace)
 			other := g.requests.ResponseMemory.Add()
 			if !g.requests.ResponseMemory.Reserve(t.Context(), other, value) {

@@ -26,6 +26,7 @@ func TestClientThatDoesNotReadIsDisconnected(t *testing.T) {
 		const value = 64 << 20 // the value is larger than the socket's buffers
 		f.values["a"] = fakeValue{value: make([]byte, value), sequence: 1}
 		n := serve(t, f, Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: value, WriteStallTimeout: time.Second})
+
 		c := n.dial(t)
 		if _, err := io.WriteString(c, "GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n\r\n"); err != nil {
 			t.Fatal(err)
@@ -35,6 +36,7 @@ func TestClientThatDoesNotReadIsDisconnected(t *testing.T) {
 		waittest.Within(t, soon, "the request counts as truncated", func() bool {
 			return n.do("GET", "/metrics", "").hasLine(`holdfast_gateway_requests_total{method="get",outcome="truncated"} 1`)
 		})
+
 		c.SetReadDeadline(time.Now().Add(time.Second))
 		if got, err := io.Copy(io.Discard, c); got >= value || err != nil {
 			t.Errorf("got %d bytes, %v, want a part of the value and a closed connection", got, err)
@@ -109,16 +111,19 @@ func TestCloseWaitsForRequestInFlight(t *testing.T) {
 			sent <- func() { done(f.apply(&op), routing.Replied) }
 		}
 		n := serve(t, f, Limits{})
+
 		unused := n.dial(t)
 		used := n.dial(t)
 		fmt.Fprint(used, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nv")
 		response := <-sent
+
 		closed := make(chan error, 1)
 		go func() { closed <- n.gateway.Close() }()
 		unused.SetReadDeadline(time.Now().Add(shutdownGrace / 2))
 		if _, err := unused.Read(make([]byte, 1)); err != io.EOF {
 			t.Errorf("unused connection: got %v, want it closed", err)
 		}
+
 		synctest.Wait()
 		response()
 		if r, body := readResponse(t, used); r.StatusCode != 201 {
@@ -240,6 +245,7 @@ func TestStopAfterLastWriteIsHarmless(t *testing.T) {
 	f.values["small"] = fakeValue{value: []byte("s"), sequence: 2}
 	g, c := servePipes(t, f, Limits{})
 	in := bufio.NewReader(c)
+
 	r := sendGet(t, c, in, "large")
 	g.requests.ResponseMemory.StopOldestForTest(func(reader *budget.Transfer) {
 		if _, err := io.CopyN(io.Discard, r.Body, writeChunkSize); err != nil {
@@ -247,9 +253,11 @@ func TestStopAfterLastWriteIsHarmless(t *testing.T) {
 		}
 		waittest.Within(t, soon, "the whole value is written", func() bool { return reader.Transferred() == value })
 	})
+
 	if rest, err := io.ReadAll(r.Body); err != nil || len(rest) != value-writeChunkSize {
 		t.Fatalf("rest of the value: got %d bytes, %v, want %d", len(rest), err, value-writeChunkSize)
 	}
+
 	if b, err := io.ReadAll(sendGet(t, c, in, "small").Body); err != nil || string(b) != "s" {
 		t.Errorf("next request on the connection: got %q, %v, want %q", b, err, "s")
 	}

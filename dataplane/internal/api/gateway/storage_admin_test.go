@@ -60,6 +60,7 @@ func TestStorageAdminRoutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n2"), Limits{})
+
 		var c CompactionStatus
 		for _, want := range []struct {
 			method  string
@@ -71,15 +72,18 @@ func TestStorageAdminRoutes(t *testing.T) {
 				t.Errorf("%s /v1/compact: got %s, %v, want number %d and running %v", want.method, r.body, err, want.number, want.running)
 			}
 		}
+
 		var q quarantineResponse
 		r := n.do("GET", "/v1/quarantine", "").want(t, 200, "")
 		if err := json.Unmarshal(r.body, &q); err != nil || len(q.Files) != 2 || q.Bytes != 11 {
 			t.Errorf("GET /v1/quarantine: got %s, %v, want 2 files with 11 bytes", r.body, err)
 		}
+
 		r = n.do("POST", "/v1/quarantine/empty", "").want(t, 200, "")
 		if want := "{\"files\":[],\"bytes\":0}\n"; string(r.body) != want {
 			t.Errorf("POST /v1/quarantine/empty: got %s, want %s", r.body, want)
 		}
+
 		n.do("POST", "/v1/quarantine/empty", "", "Origin", "http://evil.example").want(t, 403, "cross-origin")
 	})
 }
@@ -91,6 +95,7 @@ func TestStorageAdminRequiresLocalCaller(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range []struct {
 		from, to, header string
 		want             int
@@ -120,10 +125,12 @@ func TestStorageAdminRequiresLocalCaller(t *testing.T) {
 				}
 				r = r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, net.Addr(to)))
 			}
+
 			want := c.want
 			if path != "/v1/compact" && want == 200 {
 				want = 500 // d.err causes this status
 			}
+
 			before := d.compactions.Load() + d.emptied.Load()
 			w := httptest.NewRecorder()
 			g.serveDirectly(w, r)

@@ -36,6 +36,7 @@ func TestTransactionOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		details := (&transaction.Result{FailedCheck: -1, Operations: []transaction.OperationResult{{Existed: true}, {Existed: true, Sum: 43}, {}, {}}}).Encode()
 		n, got := serveTransactions(t, replica.Response{Outcome: replica.Done, Result: entry.Result{Sequence: 7, Details: string(details)}})
+
 		r := n.post("/v1/txn", `{"checks":[{"key":"{a}1","value":""},{"key":"{a}2","etag":"\"0badcafe-17\""}],
 		"then":[{"op":"put","key":"{a}1","value":"x","ttl":"1m"},{"op":"increment","key":"{a}2","delta":-9223372036854775808},
 			{"op":"touch","key":"{a}3","ttl":"none"},{"op":"delete","key":"{a}4"}]}`, "Idempotency-Key", "once").want(t, 200, "")
@@ -44,17 +45,20 @@ func TestTransactionOperation(t *testing.T) {
 		if text := strings.TrimSpace(string(r.body)); text != want {
 			t.Errorf("got %s, want %s", text, want)
 		}
+
 		tx := got.Transaction
 		if got.Action != replica.Transact || got.Idempotency == nil || got.Request.IsZero() ||
 			len(tx.Checks) != 2 || tx.Checks[0].Condition != transaction.HasValue || tx.Checks[1].ETag.Sequence != 17 {
 			t.Errorf("got operation %+v with transaction %+v", got, tx)
 		}
+
 		p := tx.Then[0]
 		i := tx.Then[1]
 		touch := tx.Then[2]
 		if p.TTL != time.Minute || p.KeepTTL || !i.KeepTTL || i.Delta != math.MinInt64 || touch.KeepTTL || touch.TTL != 0 {
 			t.Errorf("got operations %+v", tx.Then)
 		}
+
 		if got.Partition != partition.OfString("{a}9", 8) {
 			t.Errorf("got %s, want that of the hash tag", got.Partition)
 		}

@@ -49,6 +49,7 @@ func TestUnsupportedWritesAreRejected(t *testing.T) {
 			if got := first.Header.Get("ETag"); got != `"0badcafe-1"` {
 				t.Fatalf("PUT: got ETag %s, want \"0badcafe-1\"", got)
 			}
+
 			response := n.do(test.method, "/v1/kv/k", map[string]string{put: "part"}[test.method], test.headers...)
 			if response.StatusCode != test.status || !strings.Contains(string(response.body), `"code":"`+test.code+`"`) {
 				t.Errorf("%s with %q: got %d %s, want %d %s", test.method, test.headers, response.StatusCode, response.body, test.status, test.code)
@@ -68,6 +69,7 @@ func TestSupportedHeadersAreAccepted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{})
 		tag := n.do("PUT", "/v1/kv/k", "0").want(t, 201, "").Header.Get("ETag")
+
 		for i, headers := range [][]string{
 			{"Content-Encoding", "identity"},
 			{"Content-Type", "multipart/form-data; boundary=x"},
@@ -116,6 +118,7 @@ func TestIncompleteBodyIsRejected(t *testing.T) {
 	n := serve(t, f, Limits{})
 	n.do("PUT", "/v1/kv/k", "old").want(t, 201, "")
 	const head = "PUT /v1/kv/k HTTP/1.1\r\nHost: a\r\n"
+
 	for _, test := range []struct {
 		bytes string
 		code  string
@@ -135,10 +138,12 @@ func TestIncompleteBodyIsRejected(t *testing.T) {
 		if r, body := readResponse(t, c); !strings.Contains(body, test.code) {
 			t.Errorf("%q: got %d %s, want %s", test.bytes, r.StatusCode, body, test.code)
 		}
+
 		if got := n.do("GET", "/v1/kv/k", "").want(t, 200, ""); string(got.body) != "old" {
 			t.Fatalf("after %q: got value %q, want the old one", test.bytes, got.body)
 		}
 	}
+
 	// Trailers are ignored, even if they look like conditions.
 	r, body := n.sendRaw(t, head+"Transfer-Encoding: chunked\r\nTrailer: If-Match\r\n\r\n"+
 		"3\r\nnew\r\n0\r\nIf-Match: \"x\"\r\nContent-Range: bytes 0-2/9\r\n\r\n")
@@ -153,6 +158,7 @@ func TestEveryResponseNamesTheNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{MaxValueBytes: 1 << 10, RequestMemory: 1 << 20})
+
 		for _, path := range []string{
 			"/v1/kv/a", "/v1/kv/", "/v1/kv/a?x=y", "/v1/partitions", "/v1/partitions/3", "/v1/partitions/x", "/v1/partitions/99",
 			"/v1/nodes", "/v1/cluster", "/v1/locate/a", "/v1/locate/", "/livez", "/startupz", "/readyz", "/syncz", "/metrics", "/", "/nothing", "/v1//kv",
@@ -163,6 +169,7 @@ func TestEveryResponseNamesTheNode(t *testing.T) {
 				}
 			}
 		}
+
 		for _, raw := range []string{
 			"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n",
 			"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 99999999\r\n\r\n",

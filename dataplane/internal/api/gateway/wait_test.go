@@ -42,10 +42,12 @@ func TestWaitForChange(t *testing.T) {
 								headers[1] = tag
 							}
 						}
+
 						got := make(chan response, 1)
 						go func() { got <- n.do(method, "/v1/kv/a"+test.path, "", headers...) }()
 						waittest.Within(t, soon, "the request waits", func() bool { return n.gateway.openWatches() == 1 || len(got) == 1 })
 						test.change(n)
+
 						r := <-got
 						if r.StatusCode != test.status || (method == "GET" && test.body != "" && string(r.body) != test.body) {
 							t.Errorf("%s at %s: got %d %s, want %d %s", method, self, r.StatusCode, r.body, test.status, test.body)
@@ -70,10 +72,12 @@ func TestWaitIsNotNeeded(t *testing.T) {
 		n := serve(t, newFakeBackend("n2"), Limits{MaxConnections: 2})
 		n.watch(t, "GET", "/v1/watch?prefix=", "").want("synced") // there can be no other watch
 		n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
+
 		n.do("GET", "/v1/kv/a?wait=50s", "").want(t, 200, "")
 		n.do("GET", "/v1/kv/a?wait=50s", "", "If-None-Match", `"0badcafe-99"`).want(t, 200, "")
 		n.do("GET", "/v1/kv/a?wait=50s", "", "If-Match", `"0badcafe-99"`).want(t, 412, "")
 		n.do("GET", "/v1/kv/none?wait=50s", "", "If-None-Match", "*").want(t, 404, "")
+
 		for _, query := range []string{"wait=", "wait=0s", "wait=51s", "wait=1us", "wait=soon"} {
 			n.do("GET", "/v1/kv/a?"+query, "").want(t, 400, "bad-timeout")
 		}

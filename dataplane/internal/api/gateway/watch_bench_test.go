@@ -37,6 +37,7 @@ func runWatchers(address string) {
 		}
 		open = append(open, c)
 	}
+
 	fmt.Fprintln(os.Stdout, "ready")
 	io.Copy(io.Discard, os.Stdin)
 	runtime.KeepAlive(open)
@@ -53,9 +54,11 @@ func BenchmarkIdleWatchers(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	before := usedMemory()
 	served := make(chan error, 1)
 	go func() { served <- g.server.http.Serve(l) }() // this server has no limit for each address
+
 	clients := exec.Command(os.Args[0])
 	clients.Env = append(os.Environ(), watchersOf+"="+l.Addr().String())
 	in, err := clients.StdinPipe()
@@ -66,12 +69,14 @@ func BenchmarkIdleWatchers(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	if err := clients.Start(); err != nil {
 		b.Fatal(err)
 	}
 	if line, err := bufio.NewReader(out).ReadString('\n'); line != "ready\n" {
 		b.Fatalf("clients: got %q, %v", line, err)
 	}
+
 	b.ReportMetric(float64(usedMemory()-before)/benchmarkWatchers, "B/watch")
 	in.Close()
 	if err := clients.Wait(); err != nil {

@@ -243,6 +243,7 @@ func TestInitialReadsAreLimited(t *testing.T) {
 				return ctx.Err()
 			}
 			g := newBubbleGateway(t, f, Limits{MaxInitialReads: 1})
+
 			a := startWatch(t, g, "?prefix=&initial=true")
 			first <- func(ctx context.Context) {
 				if clientIsSlow {
@@ -251,6 +252,7 @@ func TestInitialReadsAreLimited(t *testing.T) {
 					<-ctx.Done()
 				}
 			}
+
 			b := startWatch(t, g, "?prefix=&initial=true")
 			advance(3 * time.Second)
 			b.end()
@@ -258,6 +260,7 @@ func TestInitialReadsAreLimited(t *testing.T) {
 			if !strings.Contains(b.Body.String(), want) {
 				t.Errorf("client is slow: %t: the next watch got %s, want %s", clientIsSlow, b.Body, want)
 			}
+
 			a.end()
 			<-a.done
 		})
@@ -276,6 +279,7 @@ func TestReadsOfMissedChangesAreLimited(t *testing.T) {
 			op := replica.Operation{Action: replica.Put, Key: []byte("a"), Write: replica.Write{Value: make([]byte, 900<<10)}}
 			f.watches.add(uint64(i)+1, &op, true)
 		}
+
 		cursor := func(sequence uint64) string {
 			p := watch.Offsets{List: make([]watch.Offset, fakePartitions)}
 			for i := range p.List {
@@ -283,6 +287,8 @@ func TestReadsOfMissedChangesAreLimited(t *testing.T) {
 			}
 			return p.Cursor()
 		}
+
+		// The first watch stalls while it reads the changes that it has missed.
 		var messages atomic.Int32
 		release := make(chan struct{})
 		f.watches.onSend = func(*watch.Content) {
@@ -290,6 +296,7 @@ func TestReadsOfMissedChangesAreLimited(t *testing.T) {
 				<-release
 			}
 		}
+
 		first := startWatch(t, g, "?prefix=", cursor(0))
 		advance(time.Second)
 		second := startWatch(t, g, "?prefix=", cursor(0))
@@ -301,6 +308,7 @@ func TestReadsOfMissedChangesAreLimited(t *testing.T) {
 			w.end()
 			<-w.done
 		}
+
 		for i, test := range []struct {
 			*bubbleWatch
 			changes  int
@@ -323,6 +331,7 @@ func TestDroppedMessageIsTakenFromStalledClient(t *testing.T) {
 		w := startWatch(t, g, "?prefix=&values=true")
 		advance(time.Second)
 		w.block()
+
 		const size, limit = 250 << 10, 1 << 20
 		for i := range limit/size + 2 {
 			if w.hasEnded() && i*size <= limit {
@@ -332,6 +341,7 @@ func TestDroppedMessageIsTakenFromStalledClient(t *testing.T) {
 			f.watches.add(uint64(i)+1, &put, true)
 			advance(time.Second)
 		}
+
 		if !w.hasEnded() {
 			t.Error("the client still has a message that the node has dropped")
 			w.end()

@@ -66,11 +66,13 @@ func (s *testStream) next() (m message) {
 	s.t.Helper()
 	timeout := time.AfterFunc(10*time.Second, func() { s.response.Body.Close() })
 	defer timeout.Stop()
+
 	for {
 		line, err := s.in.ReadString('\n')
 		if err != nil {
 			s.t.Fatalf("got %q, %v, want a message", line, err)
 		}
+
 		field, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ": ")
 		switch {
 		case line[0] == '{':
@@ -90,6 +92,7 @@ func (s *testStream) next() (m message) {
 		default:
 			s.t.Fatalf("got line %q, want a field of a server-sent event", line)
 		}
+
 		if err := json.Unmarshal([]byte(value), &m); err != nil {
 			s.t.Fatalf("got %q: %v", value, err)
 		}
@@ -105,6 +108,7 @@ func (s *testStream) want(want string) (last message) {
 		if len(got) >= len(strings.Fields(want)) {
 			s.t.Fatalf("got events %q, want %q", got, want)
 		}
+
 		last = s.next()
 		for _, e := range last.Events {
 			text := e.Type
@@ -141,6 +145,7 @@ func TestWatchStreams(t *testing.T) {
 		for _, key := range []string{"a/1", "a/2", "b"} {
 			n.do("PUT", "/v1/kv/"+key, "v").want(t, 201, "")
 		}
+
 		events := n.watch(t, "GET", "/v1/watch?prefix=a/&initial=true&values=true", "")
 		lines := n.watch(t, "POST", "/v1/watch", `{"key":"a/1"}`, "Content-Type", jsonHeader, "Accept", acceptLines)
 		for s, contentType := range map[*testStream]string{events: "text/event-stream", lines: acceptLines} {
@@ -150,11 +155,13 @@ func TestWatchStreams(t *testing.T) {
 				t.Errorf("got header %v, want that of a stream of %s", h, contentType)
 			}
 		}
+
 		events.want("item:a/1=v item:a/2=v synced")
 		lines.want("synced")
 		if retry, err := strconv.Atoi(events.retry); err != nil || retry < 1000 || retry > 3000 {
 			t.Errorf("got retry %q, want 1 to 3 s", events.retry)
 		}
+
 		n.do("PUT", "/v1/kv/b", "w").want(t, 200, "")
 		n.do("PUT", "/v1/kv/a/1", "w").want(t, 200, "")
 		events.want("put:a/1=w")
@@ -170,6 +177,7 @@ func TestWatchEvents(t *testing.T) {
 		withoutValues := n.watch(t, "GET", "/v1/watch?prefix={t}", "", "Accept", acceptLines)
 		s.want("synced")
 		withoutValues.want("synced")
+
 		id := partition.OfString("{t}", fakePartitions)
 		position := func(sequence int) string { return fmt.Sprintf(`"partition":%d,"sequence":%d}`, id, sequence) }
 		for _, test := range []struct {
@@ -193,6 +201,7 @@ func TestWatchEvents(t *testing.T) {
 			if !strings.HasPrefix(got, `{"events":[`+test.want+`],"cursor":"`) {
 				t.Errorf("got %s, want %s", got, test.want)
 			}
+
 			var with, without map[string][]map[string]any
 			if json.Unmarshal([]byte(got), &with) == nil && json.Unmarshal([]byte(withoutValues.line()), &without) == nil {
 				delete(with["events"][0], "value")
@@ -210,21 +219,26 @@ func TestWatchResumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n2"), Limits{})
 		const path = "/v1/watch?prefix={t}&initial=true"
+
 		first := n.watch(t, "GET", path, "")
 		id := first.want("synced").Cursor
 		if id == "" || first.lastID != id {
 			t.Fatalf("got cursor %q and ID %q, want the same", id, first.lastID)
 		}
+
 		n.do("PUT", "/v1/kv/{t}a", "v").want(t, 201, "")
 		first.want("put:{t}a")
+
 		second := n.watch(t, "GET", path, "", "Last-Event-ID", id)
 		second.want("bookmark")
 		if second.lastID != id {
 			t.Errorf("got ID %q, want the one that was sent, %q", second.lastID, id)
 		}
 		second.want("put:{t}a")
+
 		third := n.watch(t, "POST", "/v1/watch", `{"prefix":"{t}","cursor":"`+id+`"}`, "Content-Type", jsonHeader)
 		third.want("bookmark put:{t}a")
+
 		n.watches.loseHistory()
 		for _, s := range []*testStream{first, second} {
 			s.want("resync")
@@ -240,6 +254,7 @@ func TestWatchResumes(t *testing.T) {
 				t.Error("synced has no cursor")
 			}
 		}
+
 		for _, lost := range []string{id, resyncPosition} {
 			n.watch(t, "GET", path, "", "Last-Event-ID", lost).want("resync item:{t}a synced")
 		}
@@ -271,6 +286,7 @@ func TestInvalidWatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n2"), Limits{})
 		long := strings.Repeat("x", 1025)
+
 		for query, code := range map[string]string{
 			"": "bad-parameter", "?values=true": "bad-parameter", "?prefix=a&key=a": "bad-parameter",
 			"?key=a&key_base64=YQ==": "bad-parameter", "?prefix=a&prefix=a": "bad-parameter",
@@ -281,8 +297,10 @@ func TestInvalidWatches(t *testing.T) {
 		} {
 			n.do("GET", "/v1/watch"+query, "").want(t, 400, code)
 		}
+
 		n.do("GET", "/v1/watch?prefix=", "", "Last-Event-ID", "x").want(t, 400, "bad-cursor")
 		n.do("GET", "/v1/watch?prefix=", "", "Last-Event-ID", "x", "Last-Event-ID", "y").want(t, 400, "bad-cursor")
+
 		for body, code := range map[string]string{
 			``: "bad-body", `{}`: "bad-body", `{"prefix":"a","key":"a"}`: "bad-body", `{"prefix":null}`: "bad-body",
 			`{"PREFIX":"a"}`: "bad-body", `{"prefix":"a","prefix":"a"}`: "bad-body",
@@ -292,6 +310,7 @@ func TestInvalidWatches(t *testing.T) {
 		} {
 			n.do("POST", "/v1/watch", body, "Content-Type", jsonHeader).want(t, 400, code)
 		}
+
 		n.do("POST", "/v1/watch?prefix=", `{}`, "Content-Type", jsonHeader).want(t, 400, "bad-parameter")
 		n.do("POST", "/v1/watch", `{"prefix":""}`).want(t, 400, "bad-body")
 		n.do("POST", "/v1/watch", `{"prefix":""}`, "Content-Type", jsonHeader, "Last-Event-ID", "x").want(t, 400, "bad-cursor")
@@ -307,15 +326,18 @@ func TestWatchesShareEncoding(t *testing.T) {
 		n := serve(t, f, Limits{})
 		shared := make(chan *watch.Content, 100)
 		f.watches.onSend = func(c *watch.Content) { shared <- c }
+
 		streams := []*testStream{n.watch(t, "GET", "/v1/watch?prefix=", ""), n.watch(t, "GET", "/v1/watch?prefix=", "", "Accept", acceptLines)}
 		for _, s := range streams {
 			s.want("synced")
 			<-shared
 		}
+
 		n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
 		for _, s := range streams {
 			s.want("put:a")
 		}
+
 		if a, b := <-shared, <-shared; a != b {
 			t.Fatal("two watches of the same keys got different messages")
 		} else {
@@ -333,6 +355,7 @@ func TestLongCursorIsNotSentAsID(t *testing.T) {
 	}
 	w := httptest.NewRecorder()
 	s := &stream{exchange: exchange{gateway: g, w: newResponseWriter(w, &http.Request{}, time.Minute)}}
+
 	for _, partitions := range []int{256, 16384} {
 		if err := s.send(&watch.Content{
 			Events:  []watch.Event{{Kind: watch.Bookmark}},
@@ -341,6 +364,7 @@ func TestLongCursorIsNotSentAsID(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	ids := regexp.MustCompile("(?m)^id: (.*)$").FindAllStringSubmatch(w.Body.String(), -1)
 	if len(ids) != 2 || len(ids[0][1]) < 256 || ids[1][1] != resyncPosition {
 		t.Errorf("got IDs %.100q, want a cursor, and %q for the longer one", ids, resyncPosition)
