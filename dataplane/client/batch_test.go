@@ -42,11 +42,13 @@ func TestOnlyUnappliedOperationsAreRetried(t *testing.T) {
 						(n == 2 && strings.Count(string(body), `"op"`) != strings.Count(test.responses[0], "503")) {
 						t.Errorf("request %d: got body %s with %v, %v", n, body, r.Header, err)
 					}
+
 					if n > len(test.responses) || test.responses[n-1] == "" {
 						panic(http.ErrAbortHandler)
 					}
 					fmt.Fprintf(w, `{"results":[%s]}`, test.responses[n-1])
 				})
+
 				_, err := newClient(t, url).Batch(t.Context(), []client.Op{client.PutOp("a", nil), client.PutOp("b", nil)})
 				if !errors.Is(err, test.want) || int(requests.Load()) != len(test.responses) {
 					t.Errorf("got error %v after %d requests, want %v after %d", err, requests.Load(), test.want, len(test.responses))
@@ -69,11 +71,13 @@ func TestBatchLeavesTimeForItsResponse(t *testing.T) {
 			}
 			fmt.Fprint(w, `{"results":[{"status":200,"etag":"\"0000002a-7\""}]}`)
 		})
+
 		c, err := client.New(client.Config{Servers: []string{url}, Timeout: timeout})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
+
 		if _, err := c.Batch(t.Context(), []client.Op{client.PutOp("a", nil)}); err != nil {
 			t.Error(err)
 		}

@@ -89,6 +89,7 @@ func TestRequestFormat(t *testing.T) {
 			}
 		})
 		c := newClient(t, url)
+
 		v, err := c.Get(t.Context(), "a/b c%", client.Stale(), client.Explain())
 		if err != nil || string(v.Data) != "the value" || v.ETag != `"0000002a-7"` ||
 			v.Info.Node != "n4" || v.Info.Route != "n4 > n2 (primary)" || v.Info.Attempts != 1 {
@@ -100,17 +101,21 @@ func TestRequestFormat(t *testing.T) {
 		if wait, err := time.ParseDuration(saw.URL.Query().Get("timeout")); err != nil || wait > 2*time.Second || wait < time.Second {
 			t.Errorf("Get sent timeout %v (%v), want 1s to 2s", wait, err)
 		}
+
 		w, err := c.Put(t.Context(), "k", []byte("v"), client.IfMatch(`"1-1"`, `"1-2"`))
 		if err != nil || !w.Created || w.ETag != `"0000002a-7"` || body != "v" || saw.Header.Get("If-Match") != `"1-1", "1-2"` {
 			t.Errorf("Put with IfMatch: got %+v, %v; it sent body %q with %v", w, err, body, saw.Header)
 		}
+
 		if _, err = c.Put(t.Context(), "k", nil, client.IfAbsent()); err != nil ||
 			saw.Header.Get("Content-Length") != "0" || saw.Header.Get("If-None-Match") != "*" {
 			t.Errorf("Put of an empty value with IfAbsent: got %v; it sent %v", err, saw.Header)
 		}
+
 		if _, err = c.Put(t.Context(), "k", []byte("v"), client.TTL(90*time.Second)); err != nil || saw.URL.Query().Get("ttl") != "1m30s" {
 			t.Errorf("Put with TTL: got %v; it sent %s", err, saw.URL)
 		}
+
 		if d, err := c.Delete(t.Context(), "k", client.IfExists()); err != nil || !d.Existed || saw.Header.Get("If-Match") != "*" {
 			t.Errorf("Delete with IfExists: got %+v, %v; it sent %v", d, err, saw.Header)
 		}
@@ -142,12 +147,14 @@ func TestErrorsAndRetries(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				first, _ := serve(t, c.first)
 				second, asked := serve(t, succeed)
+
 				if _, err := newClient(t, first, second).Get(t.Context(), "k"); !errors.Is(err, c.read) {
 					t.Errorf("read: got %v, want %v", err, c.read)
 				}
 				if got := asked.Load() > 0; got != c.retried {
 					t.Errorf("read: tried the second server: %v, want %v", got, c.retried)
 				}
+
 				before := asked.Load()
 				_, err := newClient(t, first, second).Put(t.Context(), "k", []byte("v"))
 				if !errors.Is(err, c.write) {
@@ -170,6 +177,7 @@ func TestWritesHaveUniqueIdempotencyKeys(t *testing.T) {
 			succeed(w, r)
 		})
 		c := newClient(t, url)
+
 		put := func(options ...client.Option) string {
 			if _, err := c.Put(t.Context(), "k", []byte("v"), options...); err != nil {
 				t.Fatal(err)
@@ -182,6 +190,7 @@ func TestWritesHaveUniqueIdempotencyKeys(t *testing.T) {
 			}
 			return <-keys
 		}
+
 		seen := map[string]bool{}
 		for _, options := range [][]client.Option{
 			nil, nil, {client.IfMatch(`"0000002a-1"`)}, {client.IfExists()}, {client.IfAbsent()}, {client.Explain()},
@@ -193,11 +202,13 @@ func TestWritesHaveUniqueIdempotencyKeys(t *testing.T) {
 				seen[key] = true
 			}
 		}
+
 		for _, got := range []string{put(client.IdempotencyKey("mine"), client.IfAbsent()), remove(client.IdempotencyKey("mine"))} {
 			if got != "mine" {
 				t.Errorf("with the IdempotencyKey option: got key %q, want %q", got, "mine")
 			}
 		}
+
 		if _, err := c.Get(t.Context(), "k"); err != nil {
 			t.Fatal(err)
 		}

@@ -21,6 +21,7 @@ func TestClusterReads(t *testing.T) {
 			"/v1/cluster":                `{"id":"c","leader":"c2","settings":{"partitions":8}}`,
 			"/v1/locate/a%2F%7Bb%7D":     `{"key":"a/{b}","partition":5,"primary":"n3"}`,
 		}
+
 		down, _ := serve(t, problem(503, "not-ready"))
 		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
 			text, ok := responses[r.URL.RequestURI()]
@@ -31,6 +32,7 @@ func TestClusterReads(t *testing.T) {
 			fmt.Fprint(w, text)
 		})
 		c := newClient(t, down, url)
+
 		if p, err := c.Partitions(t.Context()); err != nil || p.Version != 7 || p.Partitions[0].Primary != "n1" {
 			t.Errorf("Partitions: got %+v, %v", p, err)
 		}
@@ -46,10 +48,12 @@ func TestClusterReads(t *testing.T) {
 		if l, err := c.Locate(t.Context(), "a/{b}"); err != nil || l.Partition != 5 {
 			t.Errorf("Locate: got %+v, %v", l, err)
 		}
+
 		var e *client.Error
 		if _, err := c.Partition(t.Context(), 9); !errors.As(err, &e) || e.Code != "no-such-route" {
 			t.Errorf("Partition that does not exist: got %v, want code no-such-route", err)
 		}
+
 		html, _ := serve(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>") })
 		if _, err := newClient(t, html).Nodes(t.Context()); !errors.Is(err, client.ErrUnavailable) {
 			t.Errorf("response that is not JSON: got %v, want %v", err, client.ErrUnavailable)

@@ -43,6 +43,7 @@ func TestContextErrorIsReported(t *testing.T) {
 					url, _ := serve(t, handler)
 					servers = append(servers, url)
 				}
+
 				var asking sync.WaitGroup
 				defer asking.Wait()
 				for _, servers := range [][]string{servers[:1], servers} {
@@ -52,6 +53,7 @@ func TestContextErrorIsReported(t *testing.T) {
 							t.Fatal(err)
 						}
 						t.Cleanup(c.Close)
+
 						asking.Go(func() {
 							start := time.Now()
 							ctx, cancel := context.WithCancelCause(t.Context())
@@ -65,6 +67,7 @@ func TestContextErrorIsReported(t *testing.T) {
 								t.Errorf("%s at %d servers: ended %v after the start, want 100ms", operation, len(servers), took)
 							}
 						})
+
 						asking.Go(func() {
 							ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 							defer cancel()

@@ -59,6 +59,7 @@ func (m *fakeCluster) handle(name string, w http.ResponseWriter, r *http.Request
 		} else if role == "" {
 			role = "none"
 		}
+
 		if name == m.stopping {
 			w.Header().Set("Connection", "close")
 		}
@@ -110,6 +111,7 @@ func TestDirectRoutingUsesMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newFakeCluster(t, "n1", "n2", "n3")
 		c := m.client(t, "n3")
+
 		for range 4 {
 			if w, err := c.Put(t.Context(), "k", []byte("v")); err != nil || w.Info.Role != "primary" {
 				t.Fatalf("Put: got %+v, %v, want role primary", w, err)
@@ -118,6 +120,7 @@ func TestDirectRoutingUsesMap(t *testing.T) {
 		if got := m.counts(); got != "4 0 0" {
 			t.Errorf("after four writes: requests by node %s, want 4 0 0", got)
 		}
+
 		for range 4 {
 			if _, err := c.Get(t.Context(), "k"); err != nil {
 				t.Fatal(err)
@@ -126,6 +129,7 @@ func TestDirectRoutingUsesMap(t *testing.T) {
 		if got := m.counts(); got != "6 2 0" {
 			t.Errorf("after four reads: requests by node %s, want 6 2 0", got)
 		}
+
 		if got := m.mapRequests.Load(); got != 1 {
 			t.Errorf("%d map requests, want 1", got)
 		}
@@ -144,9 +148,11 @@ func TestDirectRoutingFollowsTheMap(t *testing.T) {
 			}
 			return w.Info.Node
 		}
+
 		if at := put(); at != "n1" {
 			t.Fatalf("first write: got node %s, want n1", at)
 		}
+
 		m.mu.Lock()
 		m.version = 2
 		m.primary = "n2"
@@ -171,11 +177,13 @@ func TestDirectRoutingWithoutMap(t *testing.T) {
 			}
 			succeed(w, r)
 		})
+
 		c, err := client.New(client.Config{Servers: []string{url}, Timeout: 2 * time.Second, Routing: client.Direct})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
+
 		if _, err := c.Put(t.Context(), "k", nil); err != nil || requests.Load() == 0 {
 			t.Errorf("got %v after %d requests, want a success", err, requests.Load())
 		}
@@ -208,6 +216,7 @@ func TestDirectRoutingLeavesStoppingNode(t *testing.T) {
 			m.mu.Lock()
 			m.stopping = stopping
 			m.mu.Unlock()
+
 			for range 3 {
 				if _, err := c.Put(t.Context(), "k", nil); err != nil {
 					t.Fatal(err)
@@ -217,6 +226,7 @@ func TestDirectRoutingLeavesStoppingNode(t *testing.T) {
 				t.Errorf("%s: requests by node %s, want %s", when, got, want)
 			}
 		}
+
 		wantAfterWrites("while n1 stops", "n1", "1 0 2")
 		pass(5 * time.Second)
 		wantAfterWrites("5 s later", "", "4 0 2")

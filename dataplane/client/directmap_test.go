@@ -27,9 +27,11 @@ func TestDirectRoutingIgnoresOlderMap(t *testing.T) {
 			}
 			return w.Info.Node
 		}
+
 		if at := put(); at != "n2" {
 			t.Fatalf("first write: got node %s, want n2", at)
 		}
+
 		m.mu.Lock()
 		// n2 now responds with the role replica, so the client fetches the map.
 		m.version = 1
@@ -44,6 +46,7 @@ func TestDirectRoutingIgnoresOlderMap(t *testing.T) {
 				t.Fatalf("%d map requests in 10s, want 3", m.mapRequests.Load()-before)
 			}
 		}
+
 		m.mu.Lock()
 		m.version = 3
 		m.mu.Unlock()
@@ -67,11 +70,13 @@ func TestMapRefreshIsRateLimited(t *testing.T) {
 			}
 			succeed(w, r)
 		})
+
 		c, err := client.New(client.Config{Servers: []string{url}, Timeout: 5 * time.Second, Routing: client.Direct})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
+
 		start := time.Now()
 		const writes = 200
 		for n := range writes {
@@ -79,6 +84,7 @@ func TestMapRefreshIsRateLimited(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		if limit := 2 + int64(time.Since(start)/(100*time.Millisecond)); maps.Load() > limit {
 			t.Errorf("%d map requests in %v, want at most %d", maps.Load(), time.Since(start), limit)
 		}

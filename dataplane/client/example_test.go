@@ -16,6 +16,7 @@ func connect() *client.Client {
 	if err != nil {
 		panic(err)
 	}
+
 	ctx := context.Background()
 	for item, err := range c.List(ctx, "") {
 		if err == nil {
@@ -25,6 +26,7 @@ func connect() *client.Client {
 			panic(err)
 		}
 	}
+
 	_, err = c.Batch(ctx, []client.Op{
 		client.PutOp("greeting", []byte("hello")),
 		client.PutOp("cart/7", []byte("2 books"), client.TTL(time.Minute)),

@@ -62,6 +62,7 @@ func ExampleFromCursor() {
 				break // the application stops
 			}
 		}
+
 		if _, err := c.Put(ctx, "greeting", []byte(greeting)); err != nil {
 			panic(err)
 		}
@@ -99,6 +100,7 @@ func ExampleMirror_Views() {
 		panic(err)
 	}
 	defer config.Close()
+
 	for view, err := range config.Views(ctx) {
 		if err != nil {
 			panic(err)

@@ -120,6 +120,7 @@ func (n *fakeNode) applyOne(o fakeOperation) (fakeResult, *fakeEvent) {
 	case o.Op == "get":
 		return fakeResult{Status: http.StatusOK, fakeItem: old}, nil
 	}
+
 	id := partition.Of([]byte(key), fakePartitions)
 	event := &fakeEvent{Partition: id, Sequence: len(n.log[id]) + 1}
 	if o.Op == "delete" {
@@ -132,6 +133,7 @@ func (n *fakeNode) applyOne(o fakeOperation) (fakeResult, *fakeEvent) {
 		event.Key = key
 		return fakeResult{Status: http.StatusOK, Existed: true}, event
 	}
+
 	item := fakeItem{Key: key, ETag: fmt.Sprintf(`"0badcafe-%d"`, event.Sequence), ContentType: o.ContentType, Value: old.Value}
 	switch o.Op {
 	case "put":
@@ -150,12 +152,14 @@ func (n *fakeNode) applyOne(o fakeOperation) (fakeResult, *fakeEvent) {
 		seconds := ttl.Seconds()
 		item.ExpiresIn = &seconds
 	}
+
 	item.Size = len(*item.Value)
 	n.items[key] = item
 	event.Type = "put"
 	event.Created = !existed
 	event.Refreshed = o.Op == "touch"
 	event.fakeItem = item
+
 	result := fakeResult{Status: http.StatusOK, Existed: existed, fakeItem: fakeItem{ETag: item.ETag}}
 	if o.Op == "increment" {
 		result.Value = item.Value
@@ -197,6 +201,7 @@ func (n *fakeNode) serveKey(w http.ResponseWriter, r *http.Request, key string) 
 	}
 	wait, _ := time.ParseDuration(r.URL.Query().Get("wait"))
 	result := n.await(r, o, wait)
+
 	h := w.Header()
 	if result.ETag != "" {
 		h.Set("ETag", result.ETag)
@@ -207,6 +212,7 @@ func (n *fakeNode) serveKey(w http.ResponseWriter, r *http.Request, key string) 
 	if result.ExpiresIn != nil {
 		h.Set("Holdfast-Expires-In", fmt.Sprint(*result.ExpiresIn))
 	}
+
 	switch {
 	case result.Code != "":
 		w.WriteHeader(result.Status)
@@ -255,6 +261,7 @@ func (n *fakeNode) serveList(w http.ResponseWriter, r *http.Request) {
 		Next           string     `json:"next,omitempty"`
 		Deleted        int        `json:"deleted"`
 	}
+
 	for _, item := range n.sorted() {
 		rest, isWanted := strings.CutPrefix(item.Key, q.Get("prefix"))
 		if !isWanted || item.Key <= q.Get("after") {
@@ -271,6 +278,7 @@ func (n *fakeNode) serveList(w http.ResponseWriter, r *http.Request) {
 		page.Items = append(page.Items, withoutValue(item, q.Get("values") == "true"))
 	}
 	page.CommonPrefixes = slices.Compact(page.CommonPrefixes)
+
 	if r.Method == http.MethodDelete {
 		for _, item := range page.Items {
 			n.apply(fakeOperation{Op: "delete", Text: item.Key})
@@ -302,6 +310,7 @@ func (n *fakeNode) serveOperations(w http.ResponseWriter, r *http.Request) {
 		problem(http.StatusBadRequest, "bad-body")(w, r)
 		return
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	name := r.Header.Get("Idempotency-Key")
@@ -309,6 +318,7 @@ func (n *fakeNode) serveOperations(w http.ResponseWriter, r *http.Request) {
 		w.Write(result)
 		return
 	}
+
 	var out struct {
 		Succeeded   bool         `json:"succeeded"`
 		FailedCheck *int         `json:"failed_check,omitempty"`
@@ -318,12 +328,14 @@ func (n *fakeNode) serveOperations(w http.ResponseWriter, r *http.Request) {
 	for _, o := range q.Operations { // the operations of a batch
 		out.Results = append(out.Results, n.apply(o)...)
 	}
+
 	failed := slices.IndexFunc(q.Checks, func(c fakeOperation) bool { return !n.holds(c) })
 	if out.Succeeded = failed < 0; !out.Succeeded {
 		out.FailedCheck = &failed
 		q.Then = q.Else
 	}
 	out.Results = append(out.Results, n.apply(q.Then...)...)
+
 	result, _ := json.Marshal(out)
 	if name != "" {
 		n.results[name] = result

@@ -67,6 +67,7 @@ func (n *fakeNode) serveWatch(w http.ResponseWriter, r *http.Request) {
 		problem(http.StatusBadRequest, "bad-body")(w, r)
 		return
 	}
+
 	n.mu.Lock()
 	fault := n.faults.next()
 	n.mu.Unlock()
@@ -75,6 +76,7 @@ func (n *fakeNode) serveWatch(w http.ResponseWriter, r *http.Request) {
 		htmlPage(http.StatusOK)(w, r)
 		return
 	}
+
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	if s.request.Cursor == "" {
 		s.sendContents()
@@ -127,6 +129,7 @@ func (s *fakeStream) sendChanges() {
 	}
 	fault := n.faults.next()
 	n.mu.Unlock()
+
 	if before == s.at {
 		timer := time.NewTimer(10 * time.Second)
 		defer timer.Stop()
@@ -138,6 +141,7 @@ func (s *fakeStream) sendChanges() {
 		}
 		return
 	}
+
 	switch fault {
 	case "cut":
 		panic(http.ErrAbortHandler)

@@ -38,12 +38,14 @@ func TestMirrorShowsWholeTransactions(t *testing.T) {
 				defer node.mu.Unlock()
 				node.apply(fakeOperation{Op: "put", Text: "{pair}a", Value: &value}, fakeOperation{Op: "put", Text: "{pair}b", Value: &value})
 			}
+
 			put(0)
 			m, err := c.Mirror(t.Context(), "")
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer m.Close()
+
 			node.mu.Lock()
 			node.faults = watchFaults{random: rand.New(rand.NewPCG(seed, 1)), every: 3}
 			node.mu.Unlock()
@@ -60,6 +62,7 @@ func TestMirrorShowsWholeTransactions(t *testing.T) {
 				pass(time.Minute)
 				m.Close()
 			}()
+
 			for v, err := range m.Views(t.Context()) {
 				if err != nil {
 					break
@@ -72,11 +75,13 @@ func TestMirrorShowsWholeTransactions(t *testing.T) {
 				}
 			}
 			<-done
+
 			if got, want := contentsOf(m.View()), node.values(); !maps.Equal(got, want) {
 				t.Errorf("seed %d: got %v, want %v", seed, got, want)
 			}
 		}, node, node)
 	}
+
 	if views < 500 {
 		t.Errorf("got %d views of all mirrors, want at least 500", views)
 	}
@@ -97,6 +102,7 @@ func TestMirrorDuringResync(t *testing.T) {
 				}
 			}
 		})
+
 		inBubble(t, func(t *testing.T, c *client.Client, _ *memnet.Network) {
 			go func() {
 				steps <- `{"type":"item","key":"a","value":"1","expires_in":60},{"type":"item","key":"b","value":""},` + synced
@@ -106,6 +112,7 @@ func TestMirrorDuringResync(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer m.Close()
+
 			for _, step := range []struct {
 				events, want string
 				age          time.Duration
@@ -144,12 +151,14 @@ func TestMirrorEnds(t *testing.T) {
 		if _, err := c.Mirror(t.Context(), "", client.FromCursor("c1")); !errors.Is(err, client.ErrUnavailable) {
 			t.Errorf("with a cursor: got %v, want an error", err)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		m, err := c.Mirror(ctx, "")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		pass(time.Minute) // the context limits only the beginning
 		for _, err := range m.Views(ctx) {
 			if err != nil && !errors.Is(err, context.DeadlineExceeded) {
@@ -159,6 +168,7 @@ func TestMirrorEnds(t *testing.T) {
 		if m.Age() > 11*time.Second {
 			t.Errorf("the mirror is %v old, want it to continue", m.Age())
 		}
+
 		m.Close()
 		m.Close() // this Close has no effect
 		for _, err := range m.Views(t.Context()) {
@@ -166,6 +176,7 @@ func TestMirrorEnds(t *testing.T) {
 				t.Errorf("after Close: got %v, want an error that says so", err)
 			}
 		}
+
 		network.CutBoth("client", "n1")
 		if _, err := c.Mirror(ctx, ""); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("with a context that is done: got %v, want its error", err)

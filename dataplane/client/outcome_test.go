@@ -76,6 +76,7 @@ func TestIntermediaryResponsesAreNotTrusted(t *testing.T) {
 	} {
 		foreign[fmt.Sprint(status)] = htmlPage(status, "ETag", tag, "Server", "nginx")
 	}
+
 	for name, handler := range foreign {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -123,6 +124,7 @@ func TestUndocumentedResponsesAreNotTrusted(t *testing.T) {
 			})
 		})
 	}
+
 	for name, headers := range map[string][]string{
 		"compressed":          {"ETag", tag, "Content-Encoding", "gzip"},
 		"without an ETag":     nil,
@@ -134,6 +136,7 @@ func TestUndocumentedResponsesAreNotTrusted(t *testing.T) {
 			t.Errorf("%s: got %+v, %v, want %v", name, v, err, client.ErrUnavailable)
 		}
 	}
+
 	url, _ := serveIntermediary(t, htmlPage(200, "ETag", tag, "Holdfast-Coordinator", "c1"))
 	if v, err := get(t, url); v != nil || !errors.Is(err, client.ErrUnavailable) {
 		t.Errorf("value of a coordinator: got %+v, %v, want %v", v, err, client.ErrUnavailable)
@@ -158,12 +161,14 @@ func checkNotTrusted(t *testing.T, url, name string) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			running.Go(func() {
 				defer c.Close()
 				want := client.ErrUnavailable
 				if o.write {
 					want = client.ErrOutcomeUnknown
 				}
+
 				for timeout := 150 * time.Millisecond; ; timeout *= 4 {
 					ctx, cancel := context.WithTimeout(t.Context(), timeout)
 					hasResult, err := o.do(ctx, c)
@@ -181,6 +186,7 @@ func checkNotTrusted(t *testing.T, url, name string) {
 		}
 	}
 	running.Wait()
+
 	node, asked := serve(t, succeed)
 	v, err := newClient(t, url, node).Get(t.Context(), "k")
 	if err != nil || v.Info.Node != "n1" || asked.Load() != 1 {
@@ -189,6 +195,7 @@ func checkNotTrusted(t *testing.T, url, name string) {
 	if w, err := newClient(t, url, node).Put(t.Context(), "k", nil); err != nil || w.Info.Attempts != 2 {
 		t.Errorf("Put after %q, then a node: got %+v, %v, want a success at the second attempt", name, w, err)
 	}
+
 	rejecting, _ := serve(t, problem(412, "precondition-failed"))
 	if _, err := newClient(t, url, rejecting).Put(t.Context(), "k", nil, client.IfAbsent()); !errors.Is(err, client.ErrOutcomeUnknown) {
 		t.Errorf("Put after %q, then a failed condition: got %v, want %v", name, err, client.ErrOutcomeUnknown)
@@ -202,10 +209,12 @@ func TestDirectRoutingTrustsOnlyNodes(t *testing.T) {
 		m := newFakeCluster(t, "n1", "n2", "n3")
 		m.urls["n1"], _ = serveIntermediary(t, htmlPage(200, "ETag", `"0000002a-7"`))
 		c := m.client(t, "n3")
+
 		w, err := c.Put(t.Context(), "k", nil)
 		if err != nil || w.Info.Node != "n3" || w.Info.Attempts != 2 {
 			t.Errorf("Put: got %+v, %v, want node n3 at the second attempt", w, err)
 		}
+
 		v, err := c.Get(t.Context(), "k")
 		for i := 0; err == nil && i < 3; i++ {
 			if len(v.Data) != 0 || v.Info.Node == "" {
@@ -227,6 +236,7 @@ func TestInProgressWriteIsRetried(t *testing.T) {
 		w.Header().Set("Retry-After", "1")
 		problem(409, "in-progress")(w, r)
 	}
+
 	for _, test := range []struct {
 		name string
 		then http.HandlerFunc // after two attempts
@@ -249,6 +259,7 @@ func TestInProgressWriteIsRetried(t *testing.T) {
 					}
 					test.then(w, r)
 				})
+
 				for operation, do := range map[string]func(*client.Client) error{
 					"put": func(c *client.Client) error {
 						_, err := c.Put(t.Context(), "k", nil, client.IdempotencyKey("mine"))
@@ -292,6 +303,7 @@ func TestNetHTTPDoesNotRetryWrites(t *testing.T) {
 				problem(412, "precondition-failed")(w, r)
 			}
 		})
+
 		for operation, do := range map[string]func(*client.Client) error{
 			"put": func(c *client.Client) error {
 				_, err := c.Put(t.Context(), "k", []byte("v"), client.IfExists())
@@ -330,12 +342,14 @@ func TestHeaderArgumentsAreValidated(t *testing.T) {
 			problem(400, "bad-idempotency-key")(w, r)
 		})
 		c := newClient(t, url)
+
 		if _, err := c.Put(t.Context(), "k", nil, client.IdempotencyKey("")); !errors.Is(err, client.ErrNotApplied) {
 			t.Errorf("empty key: got %v, want %v", err, client.ErrNotApplied)
 		}
 		if got := <-keys; got != "[] true" {
 			t.Errorf("empty key: the server received %s, want an empty header", got)
 		}
+
 		before := asked.Load()
 		for name, option := range map[string]client.Option{"key": client.IdempotencyKey("a\nb"), "ETag": client.IfMatch("\"a\x00\"")} {
 			start := time.Now()

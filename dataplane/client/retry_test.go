@@ -39,6 +39,7 @@ func TestOnlySuccessResolvesUnknownOutcome(t *testing.T) {
 				}
 				first, _ := serve(t, seen(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 				second, _ := serve(t, seen(test.then))
+
 				if _, err := newClient(t, first, second).Put(t.Context(), "k", []byte("v")); !errors.Is(err, test.want) {
 					t.Errorf("got %v, want %v", err, test.want)
 				}
@@ -79,6 +80,7 @@ func TestServerThatCannotRelayIsSkipped(t *testing.T) {
 		if _, err := newClient(t, down, coordinator, node).Put(t.Context(), "k", nil); err != nil {
 			t.Errorf("with a live node: got %v, want a success", err)
 		}
+
 		for _, servers := range [][]string{{down, coordinator, other}, {coordinator, down}} {
 			_, err := newClient(t, servers...).Get(t.Context(), "k")
 			if !errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrPermissionDenied) {
@@ -90,6 +92,7 @@ func TestServerThatCannotRelayIsSkipped(t *testing.T) {
 				}
 			}
 		}
+
 		if _, err := newClient(t, coordinator, other).Get(t.Context(), "k"); !errors.Is(err, client.ErrPermissionDenied) {
 			t.Errorf("without a node: got %v, want %v", err, client.ErrPermissionDenied)
 		}
@@ -139,10 +142,12 @@ func TestRetryAfterIsHonoured(t *testing.T) {
 				}
 				succeed(w, r)
 			})
+
 			w, err := newClient(t, url).Put(t.Context(), "k", nil)
 			if err != nil || w.Info.Attempts != 2 || w.Info.Duration < time.Second {
 				t.Errorf("%d: got %+v, %v, want a success at the second attempt after 1s", status, w, err)
 			}
+
 			requests.Store(0)
 			ctx, cancel := context.WithTimeout(t.Context(), 900*time.Millisecond)
 			defer cancel()
@@ -182,6 +187,7 @@ func TestRoundRobin(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
+
 		for range 10 {
 			if _, err := c.Get(t.Context(), "k"); err != nil {
 				t.Fatal(err)
@@ -208,6 +214,7 @@ func TestNoWriteRetryNearDeadline(t *testing.T) {
 			<-timer.C
 			problem(http.StatusServiceUnavailable, "unavailable")(w, r)
 		})
+
 		ctx, cancel := context.WithTimeout(t.Context(), 600*time.Millisecond)
 		_, err := newClient(t, url).Put(ctx, "k", []byte("v"))
 		cancel()
@@ -238,6 +245,7 @@ func TestHangingServerIsAvoided(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer c.Close()
+
 			put := func(when string, want int32) {
 				for range 10 {
 					if _, err := c.Put(t.Context(), "k", nil); err != nil {
@@ -248,6 +256,7 @@ func TestHangingServerIsAvoided(t *testing.T) {
 					t.Errorf("round robin %t, %s: the first server got %d of 10 operations, want %d", roundRobin, when, got, want)
 				}
 			}
+
 			put("at first", 1)
 			<-time.After(5 * time.Second)
 			for range 2 {
@@ -255,6 +264,7 @@ func TestHangingServerIsAvoided(t *testing.T) {
 					t.Error(err)
 				}
 			}
+
 			put("after 5 s", 1)
 			isBack.Store(true)
 			<-time.After(5 * time.Second)

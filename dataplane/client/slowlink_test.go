@@ -78,6 +78,7 @@ func newLinkedClient(t *testing.T, servers ...*slowServer) *Client {
 		address := fmt.Sprintf("n%d:1", i+1)
 		addresses = append(addresses, address)
 		byAddress[address] = l
+
 		server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Holdfast-Node", fmt.Sprintf("n%d", i+1))
 			l.handler(w, r)
@@ -85,6 +86,7 @@ func newLinkedClient(t *testing.T, servers ...*slowServer) *Client {
 		go server.Serve(l)
 		t.Cleanup(func() { close(l.closed); server.Close() })
 	}
+
 	c, err := New(Config{Servers: addresses})
 	if err != nil {
 		t.Fatal(err)
@@ -133,10 +135,12 @@ func TestSlowTransferIsNotAStall(t *testing.T) {
 			}
 			c := newLinkedClient(t, links...)
 			value := bytes.Repeat([]byte("holdfast"), mebibyte) // the transfer takes 8 s of the default timeout of 10 s
+
 			w, err := c.Put(t.Context(), "k", value)
 			if err != nil || w.Info.Attempts != 1 || w.Info.Duration < 8*time.Second {
 				t.Fatalf("Put with %d servers: got %+v, %v, want a success at the first attempt after 8s", servers, w, err)
 			}
+
 			v, err := c.Get(t.Context(), "k")
 			if err != nil || v.Info.Attempts != 1 || v.Info.Duration < 8*time.Second || !bytes.Equal(v.Data, value) {
 				t.Fatalf("Get with %d servers: got %v, want the value at the first attempt after 8s", servers, err)
@@ -178,6 +182,7 @@ func TestStalledServerIsReplaced(t *testing.T) {
 				replacedAfter = time.Since(start)
 				k.handle(w, r)
 			}})
+
 			w, err := c.Put(t.Context(), "k", make([]byte, test.size))
 			if err != nil || w.Info.Attempts != 2 || len(k.value) != test.size {
 				t.Fatalf("stalled %s: got %+v, %v, want a success at the second attempt", name, w, err)
@@ -205,6 +210,7 @@ func TestStalledServerIsRetried(t *testing.T) {
 			k.handle(w, r)
 		}
 		c := newLinkedClient(t, l)
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		w, err := c.Put(ctx, "k", nil)
@@ -285,11 +291,13 @@ func TestWriteIsNotRetriedAfterKeyExpiry(t *testing.T) {
 				n.put(r)
 				w.Header().Set("ETag", `"0000002a-7"`)
 			}}
+
 			value := []byte("v")
 			if test.slow {
 				l.rate = 512 // fast enough for the stall detector
 				value = bytes.Repeat(value, 5*60*l.rate)
 			}
+
 			c := newLinkedClient(t, l)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 			defer cancel()
@@ -297,6 +305,8 @@ func TestWriteIsNotRetriedAfterKeyExpiry(t *testing.T) {
 			if !errors.Is(err, test.want) || errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("%s: got %.300v, want %v", test.name, err, test.want)
 			}
+
+			// Another client overwrites the value, and no delayed request may undo that.
 			n.value = "other"
 			advance(time.Hour) // for delayed requests
 			if n.applied != 1 || n.value != "other" {
@@ -323,6 +333,7 @@ func TestUnsentWriteIsRetriedUntilDeadline(t *testing.T) {
 			}
 			k.handle(w, r)
 		}})
+
 		dial := clientTransport(c).DialContext
 		clientTransport(c).DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 			if time.Since(begun) < 10*time.Minute {
@@ -330,6 +341,7 @@ func TestUnsentWriteIsRetriedUntilDeadline(t *testing.T) {
 			}
 			return dial(ctx, network, address)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		w, err := c.Put(ctx, "k", []byte("v"))

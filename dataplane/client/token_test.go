@@ -52,6 +52,7 @@ func TestTokenFileIsTrimmed(t *testing.T) {
 			t.Errorf("%q: sent %q, %v, want Bearer hf_a_b", content, r.sent, err)
 		}
 	}
+
 	for _, content := range []string{"", "\n", "hf_secret b", "hf_secret\nhf_b", "h\x00f\x00", "hf_secretä"} {
 		writeToken(t, path, content)
 		for name, token := range map[string]*client.Token{"file": client.TokenFile(path), "text": client.NewToken(content)} {
@@ -61,6 +62,7 @@ func TestTokenFileIsTrimmed(t *testing.T) {
 			}
 		}
 	}
+
 	if _, err := client.New(client.Config{Servers: []string{"127.0.0.1:1"}, Token: client.TokenFile(path + "x")}); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("without the file: got %v, want %v", err, os.ErrNotExist)
 	}
@@ -78,6 +80,7 @@ func TestTokenIsSentOnlyOverTLS(t *testing.T) {
 		if err := sendTo(t, token.Transport(r), url); len(r.sent) > 0 != isSent || errors.Is(err, client.ErrTokenNotSent) == isSent {
 			t.Errorf("%s: sent %q, %v; want that it is sent: %v", url, r.sent, err, isSent)
 		}
+
 		c, err := client.New(client.Config{Servers: []string{url}, Token: token})
 		if errors.Is(err, client.ErrTokenNotSent) == isSent {
 			t.Errorf("New with %s: got %v, want an error: %v", url, err, !isSent)
@@ -104,20 +107,24 @@ func TestRejectedTokenIsReadAgain(t *testing.T) {
 			}
 			succeed(w, r)
 		})
+
 		c, err := client.New(client.Config{Servers: []string{url}, Token: client.TokenFile(path)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
+
 		var rejected *client.Error
 		if _, err := c.Put(t.Context(), "k", []byte("v")); !errors.As(err, &rejected) ||
 			rejected.Code != "unauthenticated" || !errors.Is(err, client.ErrNotApplied) || requests.Load() != 1 {
 			t.Errorf("with the old token: got %v after %d requests, want unauthenticated after 1", err, requests.Load())
 		}
+
 		writeToken(t, path, "new")
 		if _, err := c.Put(t.Context(), "k", []byte("v")); err != nil || strings.Join(bodies, ",") != "v,v,v" {
 			t.Errorf("with a new token in the file: got %v, and requests with the bodies %q, want success at the second request", err, bodies)
 		}
+
 		if _, err := c.Delete(t.Context(), "k"); err != nil || requests.Load() != 4 {
 			t.Errorf("delete: got %v after %d requests, want success after 4", err, requests.Load())
 		}
@@ -160,11 +167,13 @@ func TestWatchReconnectsWithNewToken(t *testing.T) {
 			w.Write(message("", []fakeEvent{{Type: "synced"}}))
 			writeToken(t, path, "new")
 		})
+
 		c, err := client.New(client.Config{Servers: []string{url}, Token: client.TokenFile(path)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
+
 		for _, err = range c.Watch(t.Context(), "") {
 		}
 		if got := strings.Join(sent, ","); got != "Bearer old,Bearer new" {

@@ -64,12 +64,14 @@ func TestHeaderOfEveryRequest(t *testing.T) {
 			headers <- r.Header
 			succeed(w, r)
 		})
+
 		for _, header := range []http.Header{nil, {"user-agent": {"shop/1.2"}, "Authorization": {"Bearer t"}}} {
 			c, err := client.New(client.Config{Servers: []string{url}, Header: header})
 			if err != nil {
 				t.Fatal(err)
 			}
 			t.Cleanup(c.Close)
+
 			if _, err := c.Put(t.Context(), "k", nil, client.ContentType("text/plain")); err != nil {
 				t.Fatal(err)
 			}
@@ -81,6 +83,7 @@ func TestHeaderOfEveryRequest(t *testing.T) {
 				t.Errorf("got %v, want %s", got, want)
 			}
 		}
+
 		_, err := client.New(client.Config{
 			Servers:               []string{url},
 			Header:                http.Header{"idempotency-key": {"x"}, "X": {"a\nb"}},
@@ -109,14 +112,17 @@ func TestValueIsNotReadAfterPut(t *testing.T) {
 		header := http.Header{"Holdfast-Node": {"n1"}, "Content-Type": {"application/problem+json"}}
 		return &http.Response{StatusCode: 413, Header: header, Body: io.NopCloser(strings.NewReader(`{"code":"value-too-large"}`)), Request: r}, nil
 	})
+
 	c, err := client.New(client.Config{Servers: []string{"n1:1"}, Transport: &late})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	if _, err := c.Put(t.Context(), "k", []byte("value")); !errors.Is(err, client.ErrNotApplied) {
 		t.Errorf("got %v, want %v", err, client.ErrNotApplied)
 	}
+
 	close(ended)
 	if err := <-read; err == nil {
 		t.Error("the value was read after Put had returned")

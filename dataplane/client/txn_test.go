@@ -30,21 +30,25 @@ func TestTxnIsAppliedOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
+
 		txn := c.Txn().Then(client.IncrementOp(key, 1))
 		transport.lose.Store(1000)
 		if _, err := txn.Do(t.Context()); !errors.Is(err, client.ErrOutcomeUnknown) {
 			t.Fatalf("without a response: got %v, want %v", err, client.ErrOutcomeUnknown)
 		}
+
 		transport.lose.Store(1)
 		if r, err := txn.Do(t.Context()); err != nil || r.Results[0].Sum != 1 || r.Info.Attempts != 2 {
 			t.Errorf("retried: got %+v, %v, want the first sum at the second attempt", r, err)
 		}
+
 		if r, err := txn.Do(t.Context()); !errors.Is(err, client.ErrNotApplied) {
 			t.Errorf("after its success: got %+v, %v, want %v", r, err, client.ErrNotApplied)
 		}
 		if r, err := c.Txn().Then(client.IncrementOp(key, 1)).Do(t.Context()); err != nil || r.Results[0].Sum != 2 {
 			t.Errorf("another transaction: got %+v, %v, want sum 2", r, err)
 		}
+
 		response, _, err := c.TxnJSON(t.Context(), []byte(`{"then":[{"op":"increment","key":"{once}","delta":40}]}`), client.IdempotencyKey("add 40"))
 		if err != nil || !contains(response, `"value":"42"`) {
 			t.Errorf("in JSON: got %s, %v, want 42", response, err)
@@ -74,6 +78,7 @@ func TestOutcomeOfTxnStaysUnknown(t *testing.T) {
 				}
 				then(w, r)
 			})
+
 			txn := newClient(t, url).Txn().If(client.Absent("k")).Then(client.PutOp("k", nil))
 			for call := range 3 {
 				ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
@@ -103,11 +108,13 @@ func TestDirectTxnGoesToItsHome(t *testing.T) {
 				problem(400, "not-the-home")(w, r)
 			}
 		})
+
 		c, err := client.New(client.Config{Servers: []string{other}, Routing: client.Direct})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
+
 		for _, keys := range [][3]string{{high, low, low}, {low, high, low}, {low, low, high}} {
 			if _, err := c.Txn().If(client.Absent(keys[0])).Then(client.DeleteOp(keys[1])).Else(client.DeleteOp(keys[2])).Do(t.Context()); err != nil {
 				t.Errorf("%q: %v", keys, err)

@@ -40,6 +40,7 @@ func TestUnackedBytesAreNotAStall(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	const timeout = time.Second
 	ctx, stall := newStallDetector(t.Context(), timeout)
 	defer stall.stop()
@@ -50,6 +51,7 @@ func TestUnackedBytesAreNotAStall(t *testing.T) {
 	if unackedBytes(near) < mebibyte/4 {
 		t.Skipf("the system buffers only %d bytes", unackedBytes(near))
 	}
+
 	part := make([]byte, 24<<10)
 	ticker := time.NewTicker(timeout / 16)
 	defer ticker.Stop()
@@ -66,6 +68,7 @@ func TestUnackedBytesAreNotAStall(t *testing.T) {
 	if took := time.Since(started); took < 2*timeout {
 		t.Fatalf("the transfer took %v, want more than the timeout of %v", took, timeout)
 	}
+
 	<-ctx.Done()
 	if err := stall.explain(nil); err == nil {
 		t.Error("after the transfer, the attempt ended without a stall")

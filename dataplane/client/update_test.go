@@ -52,10 +52,12 @@ func TestUpdate(t *testing.T) {
 					}
 					node.ServeHTTP(w, r)
 				})
+
 				c := newClient(t, url)
 				if !test.isAbsent {
 					c.Put(t.Context(), "k", []byte("old"))
 				}
+
 				rounds := 0
 				err := c.Update(t.Context(), []string{"k", "absent", "k"}, func(values map[string]*client.Value) ([]client.Op, error) {
 					rounds++
@@ -68,6 +70,7 @@ func TestUpdate(t *testing.T) {
 					}
 					return []client.Op{client.PutOp("k", append(old, '!'))}, test.computeErr
 				})
+
 				if !errors.Is(err, test.wantErr) || errors.Is(err, context.DeadlineExceeded) != (test.wantErr == client.ErrPreconditionFailed) {
 					t.Errorf("got %v, want %v", err, test.wantErr)
 				}

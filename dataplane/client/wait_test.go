@@ -15,6 +15,7 @@ func TestWait(t *testing.T) {
 	node := newFakeNode()
 	inMemory(t, func(t *testing.T, c *client.Client, network *memnet.Network) {
 		ctx := t.Context()
+
 		// wait calls Wait, and changes the key after a time.
 		wait := func(etag string, after time.Duration, change func()) (*client.Value, error) {
 			t.Helper()
@@ -29,6 +30,7 @@ func TestWait(t *testing.T) {
 			}
 			return v, err
 		}
+
 		created, err := wait("", 50*time.Second, func() { node.put("k", "1") })
 		if err != nil || string(created.Data) != "1" {
 			t.Fatalf("without a value: got %+v, %v, want the new value", created, err)
@@ -36,6 +38,7 @@ func TestWait(t *testing.T) {
 		if v, err := wait("", 0, func() {}); err != nil || v.ETag != created.ETag {
 			t.Errorf("with a value: got %+v, %v, want it", v, err)
 		}
+
 		changed, err := wait(created.ETag, time.Minute, func() { node.put("k", "2") })
 		if err != nil || string(changed.Data) != "2" {
 			t.Fatalf("got %+v, %v, want the changed value", changed, err)
@@ -43,6 +46,7 @@ func TestWait(t *testing.T) {
 		if v, err := wait(created.ETag, 0, func() {}); err != nil || v.ETag != changed.ETag {
 			t.Errorf("with an old ETag: got %+v, %v, want the value", v, err)
 		}
+
 		if _, err := wait(changed.ETag, 2*time.Minute, func() {}); !errors.Is(err, client.ErrNotModified) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("without a change: got %v, want %v and %v", err, client.ErrNotModified, context.DeadlineExceeded)
 		}
@@ -53,11 +57,13 @@ func TestWait(t *testing.T) {
 		}); !errors.Is(err, client.ErrNotFound) || errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("after a delete: got %v, want %v", err, client.ErrNotFound)
 		}
+
 		// The first node cannot be reached any more. The client notices when it has no response.
 		network.CutBoth("client", "n1")
 		if v, err := wait("", 50*time.Second, func() { node.put("k", "3") }); err != nil || string(v.Data) != "3" {
 			t.Errorf("after a failure: got %+v, %v, want the value", v, err)
 		}
+
 		network.CutBoth("client", "n2")
 		ctx, cancel := context.WithTimeout(ctx, time.Hour)
 		defer cancel()

@@ -60,6 +60,7 @@ func TestWatchLeavesNode(t *testing.T) {
 			}
 		}
 	}
+
 	for name, test := range map[string]struct {
 		first  script
 		within time.Duration
@@ -94,6 +95,7 @@ func TestWatchLeavesNode(t *testing.T) {
 			}, test.first, continued)
 		})
 	}
+
 	t.Run("healthy", func(t *testing.T) {
 		t.Parallel()
 		inMemory(t, func(t *testing.T, c *client.Client, _ *memnet.Network) {
@@ -118,6 +120,7 @@ func TestWatchContinuesExactly(t *testing.T) {
 	}
 	transaction := put("b", 0, 6) + "," + put("c", 0, 6)
 	streams := 0
+
 	inMemory(t, func(t *testing.T, c *client.Client, _ *memnet.Network) {
 		var keys, cursors []string
 		for e, err := range c.Watch(t.Context(), "") {
@@ -132,6 +135,7 @@ func TestWatchContinuesExactly(t *testing.T) {
 				break
 			}
 		}
+
 		if got, want := fmt.Sprint(keys, cursors), "[a b c d e] [c1 c1 c1 c1 c3]"; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
@@ -171,6 +175,7 @@ func TestWatchStartsOverWithResync(t *testing.T) {
 				break
 			}
 		}
+
 		want := "item a,resync,item b,synced c2,resync,item c,resync,item d,synced c9"
 		if strings.Join(got, ",") != want {
 			t.Errorf("got %s, want %s", strings.Join(got, ","), want)
@@ -200,6 +205,7 @@ func TestWatchRequest(t *testing.T) {
 		requests <- request
 		send("c1", synced)
 	})
+
 	inMemory(t, func(t *testing.T, c *client.Client, _ *memnet.Network) {
 		for _, test := range []struct {
 			key     string
@@ -224,6 +230,7 @@ func TestWatchRequest(t *testing.T) {
 				}
 				break
 			}
+
 			var got, want any
 			sent := <-requests
 			if json.Unmarshal([]byte(sent), &got) != nil || json.Unmarshal([]byte(test.want), &want) != nil || !reflect.DeepEqual(got, want) {
@@ -242,6 +249,7 @@ func TestWatchErrors(t *testing.T) {
 			handler(w, r)
 		}
 	}
+
 	for name, test := range map[string]struct {
 		handler http.HandlerFunc
 		min     time.Duration
@@ -270,6 +278,7 @@ func TestWatchErrors(t *testing.T) {
 					}
 					last = err
 				}
+
 				var e *client.Error
 				if !errors.Is(last, client.ErrUnavailable) || !errors.As(last, &e) || e.Key != "a/" || !strings.Contains(last.Error(), test.text) {
 					t.Errorf("got %v, want an error with %q", last, test.text)
@@ -292,6 +301,7 @@ func TestWatchIsRejectedLater(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer m.Close()
+
 		for v, err := range m.Views(t.Context()) {
 			var e *client.Error
 			if err != nil && (!errors.As(err, &e) || e.Status != 403) {
@@ -321,6 +331,7 @@ func TestWatchLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
+
 		for range 2 { // the second time, the first watch has ended
 			for _, err := range c.Watch(t.Context(), "") {
 				if err != nil {
@@ -343,6 +354,7 @@ func TestWatchAvoidsProxyWithoutNode(t *testing.T) {
 		requests.Add(1)
 		http.Error(w, "no upstream", http.StatusBadGateway)
 	})
+
 	inMemory(t, func(t *testing.T, c *client.Client, _ *memnet.Network) {
 		for range 2 {
 			for _, err := range c.Watch(t.Context(), "") {

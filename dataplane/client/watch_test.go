@@ -40,6 +40,7 @@ func inBubble(t *testing.T, test func(t *testing.T, c *client.Client, network *m
 		defer server.Close()
 		config.Servers = append(config.Servers, name+":80")
 	}
+
 	transport := &http.Transport{DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 		return network.Host("client").Dial(ctx, address)
 	}}
@@ -50,6 +51,7 @@ func inBubble(t *testing.T, test func(t *testing.T, c *client.Client, network *m
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	test(t, c, network)
 }
 
@@ -139,6 +141,7 @@ func TestWatchHidesFailures(t *testing.T) {
 			node.put("{0}before", "1")
 			f := follower{contents: map[string]string{}}
 			ctx, cancel := context.WithCancel(t.Context())
+
 			go func() {
 				node.change(random, 50)
 				node.mu.Lock()
@@ -147,6 +150,7 @@ func TestWatchHidesFailures(t *testing.T) {
 				pass(time.Minute)
 				cancel()
 			}()
+
 			for e, err := range c.Watch(ctx, "", client.WithInitial(), client.WithValues()) {
 				if err != nil {
 					if !errors.Is(err, context.Canceled) {
@@ -158,12 +162,14 @@ func TestWatchHidesFailures(t *testing.T) {
 					t.Fatalf("seed %d: %v", seed, err)
 				}
 			}
+
 			if want := node.values(); !maps.Equal(f.contents, want) {
 				t.Errorf("seed %d: got %v, want %v", seed, f.contents, want)
 			}
 			resyncs += f.resyncs
 		}, node, node)
 	}
+
 	if resyncs == 0 {
 		t.Error("no watch had a resync")
 	}

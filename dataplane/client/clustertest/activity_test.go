@@ -44,6 +44,7 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 		began := time.Now()
 		g.Settings = partition.Settings{Partitions: 2, ReplicationFactor: 2, ExpectNodes: 2}
 		g.Start()
+
 		var nodes []*dataplane.DataNode
 		t.Cleanup(func() { <-time.After(time.Second) }) // the ticks of the listeners stop
 		for _, id := range []string{"n1", "n2"} {
@@ -59,12 +60,14 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 			t.Cleanup(func() { _ = n.Close() })
 			nodes = append(nodes, n)
 		}
+
 		for _, n := range nodes {
 			waittest.Eventually(t, "the partitions are placed", func() bool {
 				located, _ := send(t, "GET", n.HTTPAddr(), "/v1/locate/a", "")
 				return located.StatusCode == 200
 			})
 		}
+
 		request := func(n *dataplane.DataNode, method, body string) {
 			t.Helper()
 			if response, text := send(t, method, n.HTTPAddr(), "/v1/kv/a", body); response.StatusCode/100 != 2 {
@@ -75,6 +78,7 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 			request(nodes[i%2], "PUT", "123")
 			request(nodes[i%2], "GET", "")
 		}
+
 		servers := []string{nodes[0].HTTPAddr(), g.Leader().HTTPAddr()}
 		home := partition.OfString("a", 2)
 		wantTraffic := func(reads, writes int, missing ...partition.NodeID) {
@@ -89,12 +93,14 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 			}
 		}
 		wantTraffic(10, 10)
+
 		for _, addr := range servers {
 			load := getJSON[status.Load](t, addr, "/v1/load")
 			hot := getJSON[status.HotKeys](t, addr, "/v1/hot-keys")
 			if *load.Keys[home] != 1 || *load.Bytes[home] != 4 || *load.Keys[1-home] != 0 || load.Requests[1-home] != 0 {
 				t.Errorf("%s: got %+v, want one key of 4 bytes in %v", addr, load, home)
 			}
+
 			want := []status.HotKey{{Key: "a", Partition: home, Requests: load.Requests[home], Traffic: load.Traffic[home], ReadShare: 0.5}}
 			// Each node divides by the time since its own start: at least one step, and at most the window. Rates are rounded.
 			lowest := 20/time.Duration(hot.Window).Seconds() - 0.001
@@ -103,6 +109,7 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 				t.Errorf("%s: got %+v, want %+v from 20 requests", addr, hot, want)
 			}
 		}
+
 		if f := getJSON[status.Report](t, servers[0], "/v1/report").Stats; f.DiskUsed <= 0 || f.DiskUsed > f.DiskTotal {
 			t.Errorf("got %+v, want the stats of the disk", f)
 		}

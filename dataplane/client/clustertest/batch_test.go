@@ -19,10 +19,12 @@ func TestBatch(t *testing.T) {
 	for i := range all {
 		all[i] = byte(i)
 	}
+
 	old, err := c.Put(ctx, prefix+"old", []byte("old"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	results, err := c.Batch(ctx, []client.Op{
 		client.PutOp(prefix+"a", all, client.TTL(time.Hour), client.ContentType("text/x"), client.IfAbsent()),
 		client.PutOp(prefix+string(all), nil),
@@ -35,6 +37,7 @@ func TestBatch(t *testing.T) {
 	if !errors.As(err, &failed) || !slices.Equal(failed.Failed, []int{2, 3}) || failed.Operations != 6 {
 		t.Fatalf("got error %v, want one for operations 2 and 3", err)
 	}
+
 	if !errors.Is(err, client.ErrPreconditionFailed) || !errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrOutcomeUnknown) {
 		t.Errorf("got error %v, want it to wrap those of both operations", err)
 	}
@@ -42,12 +45,14 @@ func TestBatch(t *testing.T) {
 	if r := results[2]; !errors.As(r.Err, &first) || first.Key != prefix+"old" || first.ETag != old.ETag || first.Status != 412 {
 		t.Errorf("put with a failed condition: got %+v, want an error with the ETag %s", r, old.ETag)
 	}
+
 	if r := results[0]; r.Err != nil || r.Existed || r.ETag == "" {
 		t.Errorf("put: got %+v, want a created value", r)
 	}
 	if !errors.Is(results[5].Err, client.ErrNotFound) || results[4].Err != nil {
 		t.Errorf("got results %+v, want not found for the get and success for the delete", results[4:])
 	}
+
 	read, err := c.Batch(ctx, []client.Op{
 		client.GetOp(prefix + "a"),
 		client.GetOp(prefix + string(all)),
@@ -56,6 +61,7 @@ func TestBatch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if v := read[0].Value; string(v.Data) != string(all) || v.ContentType != "text/x" ||
 		v.ExpiresIn <= 0 || v.ExpiresIn > time.Hour || v.ETag != results[0].ETag {
 		t.Errorf("got value %+v, want the written one", v)
@@ -81,9 +87,11 @@ func TestInvalidBatchIsRejected(t *testing.T) {
 			t.Errorf("got results %v and error %v, want %s", results, err, want)
 		}
 	}
+
 	if _, err := c.Get(t.Context(), "batch/x"); !errors.Is(err, client.ErrNotFound) {
 		t.Errorf("get: got %v, want that nothing was applied", err)
 	}
+
 	if results, err := c.Batch(t.Context(), nil); len(results) != 0 || err != nil {
 		t.Errorf("without operations: got %v, %v, want nothing", results, err)
 	}

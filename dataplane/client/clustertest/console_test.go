@@ -27,6 +27,7 @@ func send(t *testing.T, method, addr, path, body string, headers ...string) (*ht
 		r.Header.Set(headers[i], headers[i+1])
 	}
 	r.Host = r.Header.Get("Host")
+
 	response, err := memnet.NewHTTPClient().Do(r)
 	if err != nil {
 		return &http.Response{}, err.Error()
@@ -61,6 +62,7 @@ func TestConsoleLoadsInEveryState(t *testing.T) {
 		g, node := startWithCoordinator(t)
 		c := g.Leader()
 		checkConsole(t, c.HTTPAddr())
+
 		for want, handler := range map[int]http.Handler{404: c.Handler(), 200: c.HandlerWithConsole()} {
 			w := httptest.NewRecorder()
 			handler.ServeHTTP(w, httptest.NewRequest("GET", "/", http.NoBody))
@@ -68,6 +70,7 @@ func TestConsoleLoadsInEveryState(t *testing.T) {
 				t.Errorf("an application's own server: got %d, want %d", w.Code, want)
 			}
 		}
+
 		g.Stop(c.ID())
 		checkConsole(t, node)
 
@@ -81,11 +84,13 @@ func TestConsoleLoadsInEveryState(t *testing.T) {
 			})
 			ended <- err
 		}()
+
 		waittest.Eventually(t, "a node that cannot join", func() bool {
 			ready, _ := send(t, "GET", addr, "/readyz", "")
 			return ready.StatusCode == 503
 		})
 		checkConsole(t, addr)
+
 		cancel()
 		<-ended
 		<-time.After(time.Second) // the ticks of the listener stop

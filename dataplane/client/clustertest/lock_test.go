@@ -38,6 +38,7 @@ func startWithCoordinator(t *testing.T) (*coordinatortest.Group, string) {
 	began := time.Now()
 	g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1, ExpectNodes: 1}
 	g.Start()
+
 	n, err := dataplane.Start(t.Context(), dataplane.Config{
 		NodeID: "n1", DataDir: t.TempDir(), HTTPAddr: "127.0.0.1:0", PeerAddr: "n1:7071", Coordinators: g.PeerAddrs(), Network: g.Host("n1"),
 		ListenHTTP: memnet.ListenHTTP, DialHTTP: memnet.DialHTTP,
@@ -51,6 +52,7 @@ func startWithCoordinator(t *testing.T) (*coordinatortest.Group, string) {
 		_ = n.Close()
 		<-time.After(time.Second) // a delayed read outlasts its connection
 	})
+
 	if _, err := delayedClient(t, n.HTTPAddr(), nil).Put(t.Context(), "ready", nil); err != nil {
 		t.Fatal(err)
 	}
@@ -77,6 +79,7 @@ func (d *delayedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	f := d.next()
 	sent := bufferedRequest(r)
 	responses := make(chan *http.Response, 1)
+
 	d.pending.Go(func() {
 		defer close(responses)
 		<-time.After(f.request)
@@ -90,6 +93,7 @@ func (d *delayedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 			responses <- response
 		}
 	})
+
 	select {
 	case response, ok := <-responses:
 		if !ok {
@@ -141,6 +145,7 @@ func TestLateResponseGivesNoLock(t *testing.T) {
 			}
 			return fault{}
 		})
+
 		if l, err := lock.TryAcquire(t.Context(), slow, "report", options); !errors.Is(err, lock.ErrLost) {
 			t.Fatalf("got %v, %v, want %v", l, err, lock.ErrLost)
 		}
@@ -157,6 +162,7 @@ func TestLockHasOneOwner(t *testing.T) {
 		server := startInBubble(t)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 		defer cancel()
+
 		var mu sync.Mutex
 		var owners []*lock.Lock
 		var workers sync.WaitGroup
@@ -167,6 +173,7 @@ func TestLockHasOneOwner(t *testing.T) {
 				}
 				return fault{rand.N(time.Second), rand.N(3 * time.Second), rand.IntN(2) == 0}
 			})
+
 			workers.Go(func() {
 				for {
 					l, err := lock.Acquire(ctx, c, "report", lock.Options{TTL: 2 * time.Second})
@@ -176,12 +183,14 @@ func TestLockHasOneOwner(t *testing.T) {
 						}
 						return
 					}
+
 					mu.Lock()
 					if n := len(owners); n > 0 && (owners[n-1].Context().Err() == nil || owners[n-1].Token() >= l.Token()) {
 						t.Errorf("token %d was given out while token %d had the error %v", l.Token(), owners[n-1].Token(), owners[n-1].Err())
 					}
 					owners = append(owners, l)
 					mu.Unlock()
+
 					select {
 					case <-l.Context().Done(): // the client leaves the key to expire
 					case <-time.After(rand.N(4 * time.Second)):
@@ -191,6 +200,7 @@ func TestLockHasOneOwner(t *testing.T) {
 			})
 		}
 		workers.Wait()
+
 		isLost := func(l *lock.Lock) bool { return errors.Is(l.Err(), lock.ErrLost) }
 		if lost := len(owners) - len(slices.DeleteFunc(slices.Clone(owners), isLost)); lost == 0 || lost == len(owners) {
 			t.Errorf("%d of %d owners have lost the lock, want some", lost, len(owners))
@@ -208,6 +218,7 @@ func TestTokenRisesAfterRestore(t *testing.T) {
 			if _, err := c.Txn().Then(change).Do(t.Context()); err != nil {
 				t.Fatal(err)
 			}
+
 			l, err := lock.TryAcquire(t.Context(), c, "a", lock.Options{})
 			if err != nil {
 				t.Fatal(err)
@@ -217,6 +228,7 @@ func TestTokenRisesAfterRestore(t *testing.T) {
 			}
 			last = l.Token()
 		}
+
 		acquireAfter("a new lock", client.DeleteOp("{a}token"))
 		acquireAfter("the backup has an earlier token", client.IncrementOp("{a}token", -5))
 		acquireAfter("the backup is older than the lock", client.DeleteOp("{a}token"))
@@ -230,6 +242,7 @@ func TestElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := delayedClient(t, startInBubble(t), nil)
 		ctx, cancel := context.WithCancel(t.Context())
+
 		var seen []string
 		var observer sync.WaitGroup
 		observer.Go(func() {
@@ -237,6 +250,7 @@ func TestElection(t *testing.T) {
 				seen = append(seen, fmt.Sprint(owner, err))
 			}
 		})
+
 		campaign := func(address string) *lock.Lock {
 			<-time.After(time.Second)
 			l, err := lock.Acquire(ctx, c, "shop", lock.Options{Value: address})
@@ -245,18 +259,22 @@ func TestElection(t *testing.T) {
 			}
 			return l
 		}
+
 		first := campaign("10.0.0.1:80")
 		<-time.After(2 * lock.DefaultTTL)
 		if _, err := lock.TryAcquire(ctx, c, "shop", lock.Options{}); !errors.Is(err, lock.ErrLocked) || first.Err() != nil {
 			t.Errorf("got %v, and the leader has %v, want that it has renewed its lock", err, first.Err())
 		}
+
 		if err := first.Release(ctx); err != nil || !errors.Is(context.Cause(first.Context()), lock.ErrReleased) {
 			t.Errorf("release: got %v and the cause %v", err, context.Cause(first.Context()))
 		}
+
 		second := campaign("10.0.0.2:80")
 		if r, err := c.Txn().If(first.Check()).Then(client.PutOp("{shop}orders", nil)).Do(ctx); err != nil || r.Succeeded {
 			t.Errorf("a write of the old leader: got %+v, %v, want a failed check", r, err)
 		}
+
 		<-time.After(time.Second)
 		if _, err := c.Delete(ctx, "{shop}lock"); err != nil {
 			t.Fatal(err)
@@ -265,6 +283,7 @@ func TestElection(t *testing.T) {
 		if !errors.Is(second.Err(), lock.ErrLost) {
 			t.Errorf("after the deletion of its key: got %v, want %v", second.Err(), lock.ErrLost)
 		}
+
 		cancel()
 		observer.Wait()
 		if want := []string{
@@ -274,6 +293,7 @@ func TestElection(t *testing.T) {
 		}; !slices.Equal(seen, want) {
 			t.Errorf("observed %q, want %q", seen, want)
 		}
+
 		if _, err := lock.Acquire(t.Context(), c, "a{b}", lock.Options{}); !errors.Is(err, client.ErrInvalid) {
 			t.Errorf("a name with braces: got %v, want %v", err, client.ErrInvalid)
 		}

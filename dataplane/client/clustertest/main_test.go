@@ -61,17 +61,20 @@ func startCluster() (address string, stop func() error, err error) {
 		}
 		return err
 	}
+
 	dir, err := os.MkdirTemp("", "holdfast-client-test-")
 	if err != nil {
 		return "", stop, err
 	}
 	stops = append(stops, func() error { return os.RemoveAll(dir) })
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return "", stop, err
 	}
 	peer := l.Addr().String()
 	l.Close()
+
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
@@ -86,6 +89,7 @@ func startCluster() (address string, stop func() error, err error) {
 		return "", stop, err
 	}
 	stops = append(stops, func() error { return c.Close(context.Background()) })
+
 	n, err := dataplane.Start(ctx, dataplane.Config{
 		NodeID: "n1", DataDir: filepath.Join(dir, "n1"), HTTPAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", Coordinators: []string{peer}, Logger: log,
 	})

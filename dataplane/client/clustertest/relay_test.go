@@ -19,6 +19,7 @@ func TestClientWorksThroughCoordinator(t *testing.T) {
 		if _, err := c.Get(t.Context(), "a/\xff"); !errors.Is(err, client.ErrNotFound) {
 			t.Errorf("got %v, want %v", err, client.ErrNotFound)
 		}
+
 		for event, err := range c.Watch(t.Context(), "a/", client.WithInitial()) {
 			if err == nil && event.Kind == client.EventSynced {
 				_, err = c.Put(t.Context(), "a/\xff", []byte("not decoded"), client.ContentEncoding("gzip"))
@@ -30,6 +31,7 @@ func TestClientWorksThroughCoordinator(t *testing.T) {
 				break
 			}
 		}
+
 		if got, err := c.Get(t.Context(), "a/\xff"); err != nil || string(got.Data) != "not decoded" {
 			t.Errorf("got %v, %v, want the value", got, err)
 		}

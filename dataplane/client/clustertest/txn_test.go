@@ -18,6 +18,7 @@ func TestTxn(t *testing.T) {
 	tag := "{" + rand.Text() + "}" // another one in each run
 	name := tag + "\xffname"
 	count := tag + "count"
+
 	created, err := c.Txn().If(client.Absent(name), client.Absent(count)).
 		Then(client.PutOp(name, []byte("a"), client.ContentType("text/x"), client.TTL(time.Hour)),
 			client.IncrementOp(count, math.MinInt64)).
@@ -26,6 +27,7 @@ func TestTxn(t *testing.T) {
 		created.Results[0].Existed || created.Info.Partition == "" || created.Info.Route == "" {
 		t.Fatalf("got %+v, %v, want two created values", created, err)
 	}
+
 	etag := created.Results[0].ETag
 	read, err := c.Txn().If(client.ETag(name, etag), client.Exists(count), client.Equals(name, []byte("a"))).
 		Then(client.GetOp(name), client.GetOp(tag+"none")).Else(client.DeleteOp(name)).Do(ctx)
@@ -36,11 +38,13 @@ func TestTxn(t *testing.T) {
 		v.ExpiresIn <= 0 || read.Results[1].Value != nil || read.Results[1].Existed {
 		t.Errorf("got results %+v, want the first value only", read.Results)
 	}
+
 	failed, err := c.Txn().If(client.Exists(name), client.Equals(name, nil)).Then(client.DeleteOp(name)).Else(client.GetOp(count)).ReturnCurrent().Do(ctx)
 	if err != nil || failed.Succeeded || failed.FailedCheck != 1 || string(failed.Current.Data) != "a" ||
 		string(failed.Results[0].Value.Data) != "-9223372036854775808" {
 		t.Errorf("got %+v, %v, want the current value of the second check's key, and the count", failed, err)
 	}
+
 	var e *client.Error
 	for want, txn := range map[string]*client.Txn{
 		"not-an-integer":        c.Txn().Then(client.DeleteOp(count), client.IncrementOp(name, 1)),
@@ -62,10 +66,12 @@ func TestUpdateAcrossPartitions(t *testing.T) {
 	t.Parallel()
 	c := newRealClient(t, client.Config{Routing: client.Direct, Timeout: time.Minute})
 	low, high := "{bar}"+rand.Text(), "{foo}"+rand.Text()
+
 	created, err := c.Txn().If(client.Absent(low)).Then(client.PutOp(low, nil), client.PutOp(high, nil)).Do(t.Context())
 	if err != nil || !created.Succeeded || created.Results[0].ETag+created.Results[1].ETag != "" {
 		t.Fatalf("got %+v, %v, want a success without ETags", created, err)
 	}
+
 	const updates = 8
 	var running sync.WaitGroup
 	for i := range byte(updates) {
@@ -83,6 +89,7 @@ func TestUpdateAcrossPartitions(t *testing.T) {
 		})
 	}
 	running.Wait()
+
 	if v, err := c.Get(t.Context(), low); err != nil || len(v.Data) != updates {
 		t.Errorf("got %+v, %v, want %d bytes", v, err, updates)
 	}
@@ -123,6 +130,7 @@ func TestKeepTTL(t *testing.T) {
 				t.Errorf("%s, step %d: got %+v, %v, want a value that expires: %v", name, i, v, err, step.expires)
 			}
 		}
+
 		if err := put(key, client.KeepTTL(), client.TTL(time.Hour)); !errors.Is(err, client.ErrInvalid) {
 			t.Errorf("%s with both options: got %v, want ErrInvalid", name, err)
 		}

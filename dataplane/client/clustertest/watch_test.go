@@ -26,12 +26,14 @@ func TestWatch(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	put("a", "1")
 	mirror, err := c.Mirror(ctx, tag)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer mirror.Close()
+
 	var got []string
 	cursor := ""
 	for e, err := range c.Watch(ctx, tag, client.WithInitial(), client.WithValues(), client.IgnoreTTL()) {
@@ -41,6 +43,7 @@ func TestWatch(t *testing.T) {
 		if e.Kind == client.EventBookmark {
 			continue
 		}
+
 		text := fmt.Sprintf("%v %s=%s", e.Kind, e.Key, e.Value)
 		if e.Created {
 			text += " created"
@@ -49,6 +52,7 @@ func TestWatch(t *testing.T) {
 			text += " expired"
 		}
 		got = append(got, text)
+
 		if e.Kind == client.EventSynced {
 			put("b", "")
 			if _, err := c.Touch(ctx, tag+"b", time.Hour); err != nil {
@@ -61,10 +65,12 @@ func TestWatch(t *testing.T) {
 		}
 		cursor = e.Cursor
 	}
+
 	want := fmt.Sprintf("[item %[1]sa=1 synced = put %[1]sb= created put %[1]sa=\x00 delete %[1]sa= expired]", tag)
 	if fmt.Sprint(got) != want {
 		t.Errorf("got %q, want %q", fmt.Sprint(got), want)
 	}
+
 	for e, err := range c.Watch(ctx, tag, client.FromCursor(cursor)) {
 		if err != nil || (e.Kind == client.EventDelete && e.Key == tag+"a") {
 			break
@@ -73,6 +79,7 @@ func TestWatch(t *testing.T) {
 			t.Errorf("after the cursor of the event before the last one: got %+v, want only the last one", e)
 		}
 	}
+
 	for view, err := range mirror.Views(ctx) {
 		if err != nil {
 			t.Fatalf("the mirror has %v and ended: %v", maps.Collect(items(mirror.View())), err)
@@ -81,6 +88,7 @@ func TestWatch(t *testing.T) {
 			break
 		}
 	}
+
 	for _, err := range c.Watch(ctx, "", client.FromCursor("another kind of cursor")) {
 		var e *client.Error
 		if !errors.As(err, &e) || e.Code != "bad-cursor" {
@@ -88,6 +96,7 @@ func TestWatch(t *testing.T) {
 		}
 		break
 	}
+
 	for _, err := range c.WatchKey(ctx, "k", client.TTL(time.Second)) {
 		if !errors.Is(err, client.ErrUnavailable) {
 			t.Errorf("with an option that has no meaning: got %v, want a rejection", err)
@@ -109,11 +118,13 @@ func TestWatchOfTransactionsAcrossPartitions(t *testing.T) {
 		{client.TouchOp(home, time.Hour), client.TouchOp(participant, time.Hour)},
 		{client.DeleteOp(home), client.DeleteOp(participant)},
 	}
+
 	type change struct {
 		kind                        client.EventKind
 		created, refreshed, expired bool
 	}
 	want := []change{{kind: client.EventPut, created: true}, {kind: client.EventPut, refreshed: true}, {kind: client.EventDelete}}
+
 	got := map[string][]change{}
 	for e, err := range c.Watch(ctx, prefix, client.WithInitial()) {
 		if err != nil {
@@ -131,6 +142,7 @@ func TestWatchOfTransactionsAcrossPartitions(t *testing.T) {
 			break
 		}
 	}
+
 	for _, key := range []string{home, participant} {
 		if !slices.Equal(got[key], want) {
 			t.Errorf("%s: got %+v, want %+v", key, got[key], want)
@@ -155,6 +167,7 @@ func TestWait(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	key := rand.Text() + "\xff"
+
 	go func() {
 		if _, err := c.Put(ctx, key, []byte("1")); err != nil {
 			t.Error(err)
@@ -164,6 +177,7 @@ func TestWait(t *testing.T) {
 	if err != nil || string(created.Data) != "1" {
 		t.Fatalf("got %+v, %v, want the new value", created, err)
 	}
+
 	touched, err := c.Touch(ctx, key, 300*time.Millisecond)
 	if err != nil {
 		t.Fatal(err)
@@ -171,6 +185,7 @@ func TestWait(t *testing.T) {
 	if v, err := c.Wait(ctx, key, touched.ETag); !errors.Is(err, client.ErrNotFound) {
 		t.Errorf("got %+v, %v, want that the value has expired", v, err)
 	}
+
 	// On a busy machine, a response can miss the deadline. Then the client knows nothing about the key.
 	err = wait.Until(ctx, "Wait reports no value at its deadline", func(ctx context.Context) error {
 		short, cancel := context.WithTimeout(ctx, 400*time.Millisecond)
