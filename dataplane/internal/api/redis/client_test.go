@@ -114,6 +114,7 @@ func TestVerbsOfCommands(t *testing.T) {
 	withNode(t, authorized, func(t *testing.T, n *testNode) {
 		const r, w, l = access.Read, access.Write, access.List
 		needs := requiredVerbs(t, n.server.scripts.add([]byte("return")))
+
 		for _, has := range []access.Verbs{r, w, l, r | w, r | l, w | l} {
 			c := n.dialWith(n.newToken(has, ""))
 			elsewhere := n.dialWith(n.newToken(has, "other/"))
@@ -136,6 +137,7 @@ func TestPermissions(t *testing.T) {
 	withNode(t, authorized, func(t *testing.T, n *testNode) {
 		token := n.newToken(access.Read|access.Write|access.List, "{a}/")
 		n.put("{a}secret", nil)
+
 		c := n.dial(StandalonePort).run(strings.ReplaceAll(`
 			PING                    -> -NOAUTH Authentication required.
 			HELLO 3                 -> -NOAUTH ...
@@ -159,12 +161,15 @@ func TestPermissions(t *testing.T) {
 			AUTH TOKEN              -> +OK
 			MULTI                   -> +OK
 			DEL {a}/1               -> +QUEUED`, "TOKEN", token))
+
 		other := n.dialWith(token)
 		if got := other.do("CLIENT", "LIST").Text; strings.Count(got, "\n") != 1 {
 			t.Errorf("got %q, want only the caller's connection", got)
 		}
+
 		n.changePolicy(access.SetRole{Role: access.Role{Name: "role0", Grants: []access.Grant{{Prefix: "{a}/", Verbs: access.Read}}}})
 		c.run("EXEC -> -NOPERM ...\n GET {a}/1 -> \"x\"\n MULTI -> +OK")
+
 		n.changePolicy(access.RevokeToken{ID: strings.Split(token, "_")[1]})
 		other.run("GET {a}/1 -> -NOAUTH ...").write("*11\r\n").wantEnd("-ERR Protocol error: unauthenticated...")
 		c.run("EXEC -> -NOAUTH ...\n AUTH " + n.newToken(access.Read, "") + " -> +OK\n GET {a}/1 -> \"x\"")
@@ -250,12 +255,14 @@ func TestCertificates(t *testing.T) {
 			noError(t, err)
 			return dir
 		}
+
 		o := authorized
 		dir := write(certs.Client, "admin")
 		nodeDir := write(certs.Node, "n1")
 		o.Certificates, err = certs.Open(certs.Config{Dir: nodeDir, Cluster: "shop", Role: certs.Node})
 		noError(t, err)
 		t.Cleanup(o.Certificates.Close)
+
 		own, err := tls.LoadX509KeyPair(filepath.Join(dir, certs.ClientFile), filepath.Join(dir, certs.ClientKeyFile))
 		noError(t, err)
 		n := startNode(t, o)
@@ -263,12 +270,16 @@ func TestCertificates(t *testing.T) {
 		dial := func(own ...tls.Certificate) testConn {
 			return testConn{redistest.NewConn(tls.Client(n.dialRaw(StandalonePort), &tls.Config{InsecureSkipVerify: true, Certificates: own})), t}
 		}
+
 		n.dial(StandalonePort).write("PING\r\n").wantEnd("-ERR this server has certificates...")
 		dial().run("GET a -> -NOAUTH ...\n AUTH " + token + " -> +OK\n GET a -> nil")
+
+		// A renewal of the node's certificate closes idle connections.
 		idle := dial(own).run("PING -> +PONG")
 		_, err = a.Write(nodeDir, certs.Identity{Cluster: "shop", Role: certs.Node, Name: "n1"}, nil, time.Hour, true)
 		noError(t, errors.Join(err, o.Certificates.Reload(), idle.SetReadDeadline(time.Now().Add(time.Minute))))
 		idle.wantEnd() // so that a pool gets the new certificate before the old one expires
+
 		admin := dial(own).run("SET a 1 -> +OK\n AUTH " + token + " -> +OK\n SET a 2 -> -NOPERM ...\n RESET -> +RESET\n INCR a -> :2")
 		o.Certificates.SetRevocations(revokedAll{})
 		if got, err := admin.Do("INCR", "a"); err == nil && got.Code() != "NOAUTH" {

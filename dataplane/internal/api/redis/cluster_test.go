@@ -36,6 +36,7 @@ func TestPorts(t *testing.T) {
 			SCAN 0     -> ["0" ["b" "c"]]
 			FLUSHALL   -> +OK`)
 		plain.run(`SCAN 0 -> ["0" ["a" "d"]]`)
+
 		n.down.Store("n3", true) // n1 now stands in for it
 		c.run("GET a -> \"1\"\n KEYS * -> [\"a\"]")
 		n.down.Store("n2", true)
@@ -55,10 +56,12 @@ func TestSlots(t *testing.T) {
 			`"role" "master" "replication-offset" :0 "health" "online"]]] ["slots" [:8192 ...
 				CLUSTER MYID   -> "ID1"
 				CLUSTER INFO   -> "cluster_state:ok\r\ncluster_slots_assigned:16384\r\n...`))
+
 		n.down.Store("n3", true)
 		c := n.dial(ClusterPort).run(ids.Replace(`
 			CLUSTER SLOTS -> [[:0 :8191 ["n1" :16379 "ID1" []]] [:8192 :12287 ["n2" :16379 "ID2" []]] [:12288 :16383 ["n1" :16379 "ID1" []]]]
 			CLUSTER NODES -> "ID1 n1:16379@0 myself,master - 0 0 1 connected 0-8191 12288-16383\nID2 n2:16379@0 master - 0 0 1 connected 8192-12287\n"`))
+
 		for _, m := range []*partition.Map{nil, fakeMap(2)} {
 			n.partitionMap.Store(m)
 			c.run(`
@@ -107,6 +110,7 @@ func TestScanMissesNoKey(t *testing.T) {
 				n.put(fmt.Sprint("k", i), nil)
 				missing[fmt.Sprint("k", i)] = true
 			}
+
 			conns := []testConn{n.dial(StandalonePort), other.dial(StandalonePort)}
 			for page, cursor := 0, ""; cursor != "0"; page++ {
 				got := conns[page/2%2].do("SCAN", cmp.Or(cursor, "0"), "COUNT", count)
@@ -114,6 +118,7 @@ func TestScanMissesNoKey(t *testing.T) {
 				if page > 1000 {
 					t.Fatal("the scan does not end")
 				}
+
 				keys := got.Items[1].Items
 				for _, key := range keys {
 					delete(missing, key.Text)
@@ -123,6 +128,7 @@ func TestScanMissesNoKey(t *testing.T) {
 					n.put(fmt.Sprint("k", page, "new"), nil)
 				}
 			}
+
 			if len(missing) > 0 {
 				t.Errorf("COUNT %s: missed %v", count, missing)
 			}
@@ -145,6 +151,7 @@ func TestCursors(t *testing.T) {
 			DEL {b}3       -> :1
 			SCAN %[3]d     -> ["0" ["{b}4"]]
 			SCAN %[1]d     -> ["0" []]`, uint64(1<<64-1), after("{b}2"), after("{b}3")))
+
 		for i := range 3 * rememberedCursors {
 			key := fmt.Append(nil, i)
 			cursor := cursorAt(partition.Slots-1, key)
@@ -167,6 +174,7 @@ func TestManyKeys(t *testing.T) {
 			keys = append(keys, fmt.Sprint("{b}", i))
 			pairs = append(pairs, keys[i]+" x")
 		}
+
 		n.dial(StandalonePort).run(`
 			MSETNX ` + strings.Join(pairs, " ") + `       -> -UNSUPPORTED an atomic command or a transaction is limited to 4096 keys; nothing...
 			MSET ` + strings.Join(pairs, " ") + `         -> -UNSUPPORTED an atomic command or a transaction is limited to 4096 keys; nothing...
@@ -181,6 +189,7 @@ func TestManyKeys(t *testing.T) {
 			FLUSHALL                                      -> +OK
 			DBSIZE                                        -> :0
 			SET a 1                                       -> +OK`)
+
 		n.put("full", nil)
 		n.dial(StandalonePort).run("FLUSHALL -> -OUTCOMEUNKNOWN ...\n FLUSHALL -> -OOM ...")
 	})

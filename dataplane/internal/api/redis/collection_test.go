@@ -73,6 +73,7 @@ func TestCollectionsWithinSmallBudget(t *testing.T) {
 		for _, key := range []string{"a", "{a}b", "{a}c"} {
 			n.putJSON(key, entry.SetFormat, largeSet(130_000))
 		}
+
 		c := n.dial(StandalonePort)
 		if got := len(c.do("LRANGE", "list", "0", "-1").Items); got != mostElements {
 			t.Errorf("got %d elements, want %d", got, mostElements)
@@ -174,10 +175,12 @@ func TestRandomPopsReturnEachMemberOnce(t *testing.T) {
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		const members = 60
 		n.putJSON("s", entry.SetFormat, largeSet(members))
+
 		clients := []testConn{n.dial(StandalonePort), n.dial(StandalonePort)}
 		for _, c := range clients {
 			c.write(strings.Repeat("SPOP s 3\n", members/6))
 		}
+
 		var popped []string
 		for i := range members / 3 {
 			reply, err := clients[i%2].Receive()

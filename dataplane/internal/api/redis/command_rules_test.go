@@ -118,6 +118,7 @@ func trials(t *testing.T, examples [][]string) iter.Seq[trial] {
 			if err != nil {
 				continue
 			}
+
 			for _, stored := range storedValues(t, words) {
 				for _, filled := range slices.Compact([]int{1, len(p.keys)}) {
 					values, _ := newCopies(p.keys)

@@ -16,6 +16,7 @@ func TestEachCommandIsDocumentedAndTested(t *testing.T) {
 	noError(t, err)
 	script, err := os.ReadFile("../../../testdata/redis_commands.txt")
 	noError(t, err)
+
 	_, rows, _ := strings.Cut(string(document), "\n| command | |")
 	rows, _, _ = strings.Cut(rows, "\n\n")
 	commands := newCommandTable()
@@ -31,6 +32,7 @@ func TestEachCommandIsDocumentedAndTested(t *testing.T) {
 			}
 		}
 	}
+
 	for name, cmd := range commands {
 		isTested := strings.Contains(string(script), "\n"+strings.ToUpper(strings.ReplaceAll(name, "|", " "))+" ")
 		if (cmd.run != nil || cmd.subcommands == nil) && (!documented[name] || !isTested) {
@@ -68,6 +70,7 @@ func TestNoCommandIgnoresArguments(t *testing.T) {
 		if cmd.arity > 0 || slices.Contains(takesList, cmd.name) {
 			continue
 		}
+
 		for _, words := range validExamples(examples) {
 			longer := append(slices.Clone(words), "junk")
 			for tr := range trials(t, [][]string{longer}) {
@@ -98,6 +101,7 @@ func TestNoCommandIgnoresArguments(t *testing.T) {
 			if !ok {
 				t.Errorf("%s: add valid arguments to this test", name)
 			}
+
 			args := append(strings.Split(name, "|"), strings.Fields(text)...)
 			without := c.do(args...)
 			with := c.do(append(args, "junk")...)

@@ -128,6 +128,7 @@ func FuzzConnection(f *testing.F) {
 		f.Add(seed, false)
 		f.Add(seed, true)
 	}
+
 	f.Fuzz(func(t *testing.T, input string, isCluster bool) {
 		port := map[bool]Port{true: ClusterPort}[isCluster]
 		limits := request.Limits{MaxValueBytes: 80 << 10, RequestMemory: 1 << 20, ResponseMemory: 1 << 20}

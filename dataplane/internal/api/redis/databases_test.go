@@ -164,6 +164,7 @@ func TestPermissionsOfDatabases(t *testing.T) {
 	t.Parallel()
 	withNode(t, authorized, func(_ *testing.T, n *testNode) {
 		n.dialWith(n.newToken(access.AllVerbs, "")).run("SET .a 0 -> +OK\n SELECT 2 -> +OK\n SET .a 2 -> +OK")
+
 		for _, prefix := range []string{".", ".h", "app/", ".holdfast/db/", ".holdfast/db/0/", ".holdfast/db/1/", ".holdfast/db/2"} {
 			c := n.dialWith(n.newToken(access.AllVerbs, prefix)).run("COPY .a .a DB 2 -> -NOPERM ...\n SELECT 2 -> +OK")
 			for command := range strings.SplitSeq("GET .a,DEL .a,SET app/a 1,WATCH .a,MOVE .a 1,EVAL return 1 .a,KEYS .*,SCAN 0,DBSIZE,FLUSHDB,FLUSHALL", ",") {
@@ -171,6 +172,7 @@ func TestPermissionsOfDatabases(t *testing.T) {
 			}
 		}
 		n.dialWith(n.newToken(access.AllVerbs, ".")).run(`KEYS .* -> [".a"]`)
+
 		for _, db := range []int{0, 2} {
 			n.dialWith(n.newToken(access.AllVerbs, fmt.Sprintf(".holdfast/db/%d/", db))).run(strings.ReplaceAll(`
 				SELECT @       -> +OK
@@ -193,6 +195,7 @@ func TestPermissionsAreThoseOfStoredKeys(t *testing.T) {
 			{Prefix: ".holdfast/db/2/", Verbs: access.AllVerbs},
 		}
 		n.changePolicy(access.SetRole{Role: access.Role{Name: "role0", Grants: grants}})
+
 		c := n.dialWith(token).run("COPY {t} {t} DB 2 -> :0\n MOVE {t} 2 -> -NOPERM ...\n SELECT 1 -> +OK")
 		for _, command := range []string{"DEL {t} -> :1", "SET {t} v PXAT 1 -> +OK", "MSETEX 1 {t} v PXAT 1 -> :1"} {
 			c.run(command)
@@ -235,6 +238,7 @@ func TestFlushIsNotedForEvents(t *testing.T) {
 			n.put(key, nil)
 		}
 		n.dial(StandalonePort).run("SELECT 1 -> +OK").run("FLUSHDB -> +OK").run("FLUSHALL -> -OUTCOMEUNKNOWN ...")
+
 		stopped, stop := context.WithCancel(t.Context())
 		stop()
 		noted := map[string][2]int64{}
@@ -302,6 +306,7 @@ func TestFailedSelectRejectsDataCommands(t *testing.T) {
 		EXEC     -> -EXECABORT ...
 		DEL a    -> NODB
 	`
+
 	for name, failure := range map[string]string{
 		"no such database":      "SELECT 16 -> -UNSUPPORTED DB index ...",
 		"transaction aborted":   "MULTI -> +OK\n SELECT 1 -> +QUEUED\n KEYS * -> -UNSUPPORTED ...\n EXEC -> -EXECABORT ...",

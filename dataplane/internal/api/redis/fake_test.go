@@ -133,6 +133,7 @@ func (f *fakeCluster) Send(_ partition.NodeID, op replica.Operation, done func(r
 	if op.Transaction != nil {
 		key = string(bytes.Join(slices.Collect(op.Transaction.Keys), nil))
 	}
+
 	switch {
 	case strings.Contains(key, "stuck"):
 	case strings.Contains(key, "lost") && !request.IsRead(&op):
@@ -175,6 +176,7 @@ func (f *fakeCluster) apply(op *replica.Operation) replica.Response {
 	if f.before != nil {
 		f.before(op)
 	}
+
 	a := replica.Response{Outcome: replica.NotFound, Partition: op.Partition, Epoch: op.Epoch, Lineage: 1}
 	switch v := f.values[string(op.Key)]; {
 	case op.Action == replica.Get && v.exists:
@@ -203,6 +205,7 @@ func (f *fakeCluster) apply(op *replica.Operation) replica.Response {
 			a.Result = entry.Result{Sequence: f.sequence, Existed: v.exists}
 		}
 	}
+
 	a.OmitLongValue(op.MaxValueSize)
 	if len(a.Value) > 1<<10 { // these values stand for those in a file or on another node, which a read copies
 		a.Value = bytes.Clone(a.Value)
@@ -229,6 +232,7 @@ func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
 		v := f.values[string(c.Key)]
 		return (c.Condition == transaction.HasETag && v.etag != c.ETag) || (c.Condition != transaction.HasETag && !v.meets(&c))
 	})}
+
 	var written []value // a rejected transaction writes nothing
 	for i := 0; r.FailedCheck == transaction.NoFailedCheck && i < len(t.Then); i++ {
 		op := &t.Then[i]
@@ -244,6 +248,7 @@ func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
 		}
 		r.Operations = append(r.Operations, result)
 	}
+
 	for i, v := range written {
 		f.store(string(t.Then[i].Key), v)
 	}

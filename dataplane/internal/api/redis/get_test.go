@@ -151,6 +151,7 @@ func TestFullSocketKeepsRepliesInOrder(t *testing.T) {
 		commands.WriteString(encodeGet(key))
 		want.WriteString(bulk(data))
 	}
+
 	hasRunAll := make(chan struct{})
 	f.locked(func() {
 		f.before = func(op *replica.Operation) {
@@ -159,6 +160,7 @@ func TestFullSocketKeepsRepliesInOrder(t *testing.T) {
 			}
 		}
 	})
+
 	wantBytes(t, c, commands.String(), "")
 	<-hasRunAll
 	wantBytes(t, c, "PING\n", want.String()+"+PONG\r\n")

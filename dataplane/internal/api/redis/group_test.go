@@ -80,6 +80,7 @@ func TestJobsOfGroupKeepTheirOutcomes(t *testing.T) {
 		c := n.inOneGroup("a", "APPEND a x", "INCRBYFLOAT a 1", "APPEND a y\nWAIT 1 0")
 		watcher.write("EXEC\n")
 		failing := n.dial(StandalonePort).write(tooLarge + "\n")
+
 		c[0].want(":1")
 		c[1].want("-ERR value is not a valid float")
 		c[2].want(":2", ":2")

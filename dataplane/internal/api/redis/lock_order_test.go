@@ -66,6 +66,7 @@ func TestPipelinesKeepOrderOfLocks(t *testing.T) {
 			}
 		}
 	}
+
 	for _, pipeline := range []string{
 		"DEL {a}slow; DEL {a}fast",
 		"WATCH {a}slow; MULTI; SET {a}slow 1; EXEC; GET {a}fast",
@@ -178,6 +179,7 @@ func TestRandomPipelinesEqualSingleCommands(t *testing.T) {
 		"TTL @", "GETDEL @", "SADD @ m", "RENAME @ {a}1", "MULTI;GET @;INCR {a}2;EXEC", "MSETNX @ 1 {a}3 1",
 		evalOf("del @"), evalOf("setnx @ 5"), evalOf("incr @"), "EVAL return(redis.call('get',KEYS[1])) 1 @",
 	}
+
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		single := n.dial(StandalonePort)
 		pipelined := n.dial(StandalonePort)
@@ -191,6 +193,7 @@ func TestRandomPipelinesEqualSingleCommands(t *testing.T) {
 					script += fmt.Sprintln(command, "->", single.do(strings.Fields(command)...))
 				}
 			}
+
 			if err := pipelined.RunPipeline(strings.ReplaceAll(script, "{a}", "{b}")); err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}

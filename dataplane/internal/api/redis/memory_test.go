@@ -66,6 +66,7 @@ func TestLargeValuesDoNotWaitForEachOther(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
 		n.latency.Store(int64(time.Millisecond))
+
 		var reads, writes string
 		var running sync.WaitGroup
 		for i := range 20 {
@@ -80,6 +81,7 @@ func TestLargeValuesDoNotWaitForEachOther(t *testing.T) {
 			})
 		}
 		running.Wait()
+
 		n.dial(StandalonePort).pipeline(reads)
 		n.dial(StandalonePort).pipeline(writes)
 	})
@@ -318,6 +320,7 @@ func TestTransactionsHaveLimits(t *testing.T) {
 	withNode(t, request.Options{Limits: request.Limits{RequestMemory: 2 * minCommandLimit}}, func(t *testing.T, n *testNode) {
 		c := n.dial(StandalonePort)
 		large := strings.Repeat("v", minCommandLimit/3)
+
 		c.run("MULTI -> +OK")
 		for _, want := range []string{"", "", "UNSUPPORTED"} {
 			if got := c.do("SET", "a", large); got.Code() != want {
@@ -327,6 +330,7 @@ func TestTransactionsHaveLimits(t *testing.T) {
 		if got := c.run("DISCARD -> +OK").do("MSET", "{a}1", large, "{a}2", large); !strings.Contains(got.Text, "too large") {
 			t.Errorf("got %v for two large values", got)
 		}
+
 		c = n.dial(ClusterPort)
 		c.pipeline("MULTI -> +OK\n" + strings.Repeat("CLUSTER SHARDS -> +QUEUED\n", 200) + "INCR b -> +QUEUED")
 		if got := c.do("EXEC").Items; got[0].Code() != "" || got[199].Code() != "ERR" || got[200].Int() != 1 {
@@ -400,6 +404,7 @@ func TestConnectionHoldsLittleOutsideBudgets(t *testing.T) {
 					n.put(fmt.Sprint("large", i%20+1), make([]byte, 60_000))
 					n.put(fmt.Sprint(i, strings.Repeat("k", 500)), nil)
 				}
+
 				if budgets == "exhausted" {
 					defer n.takeRequestMemory()()
 				}
@@ -495,6 +500,7 @@ func TestCollectionsStayDecodedWithinBudget(t *testing.T) {
 		n.addProbe(func(v *value) { kept = append(kept, v.decoded) })
 		n.putJSON("{a}1", entry.ListFormat, longestList())
 		n.putJSON("{a}2", entry.ListFormat, longestList())
+
 		n.dial(StandalonePort).pipeline(`MULTI -> +OK
 			RPOP {a}1     -> +QUEUED
 			PROBE {a}1    -> +QUEUED
@@ -506,6 +512,7 @@ func TestCollectionsStayDecodedWithinBudget(t *testing.T) {
 			EXEC          -> [...
 			LLEN {a}1     -> :349523
 			LLEN {a}2     -> :349524`)
+
 		if kept[0] == nil || kept[1] != kept[0] || kept[2] != nil {
 			t.Errorf("got %p, %p and %p, want the first list twice, and no room for the second", kept[0], kept[1], kept[2])
 		}
@@ -521,10 +528,12 @@ func TestDecodedCollectionsChangeNoReply(t *testing.T) {
 		"HSET K N N,HINCRBY K N N,HGETDEL K FIELDS 1 N,HGETALL K,COPY K K REPLACE,RENAME K K,DEL K,DELIFEQ K N,"+
 		"SET K N IFEQ N,MEMORY USAGE K", ",")
 	forms = append(forms, "EVAL return(redis.call('zadd',KEYS[1],1,1)) 1 K")
+
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		random := rand.New(rand.NewPCG(1, 2))
 		single := n.dial(StandalonePort).run("SELECT 1 -> +OK")
 		together := n.dial(StandalonePort).run("SELECT 2 -> +OK")
+
 		for range 20 {
 			together.run("MULTI -> +OK")
 			var commands [][]string
@@ -543,6 +552,7 @@ func TestDecodedCollectionsChangeNoReply(t *testing.T) {
 				want = append(want, single.do(command...))
 				together.do(command...)
 			}
+
 			got := together.do("EXEC")
 			if len(got.Items) != len(want) {
 				t.Fatalf("EXEC: got %v", got)

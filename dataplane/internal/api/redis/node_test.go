@@ -48,6 +48,7 @@ func startNode(t *testing.T, o request.Options) *testNode {
 	o.Registerer = n.metrics
 	requests, err := request.New(o)
 	noError(t, err)
+
 	n.server = NewServer(Options{
 		Requests: requests,
 		Limits:   Limits{MaxKeys: 100},
@@ -60,6 +61,7 @@ func startNode(t *testing.T, o request.Options) *testNode {
 		n.addrs[port] = l.Addr().String()
 		go func() { served <- n.server.Serve(l, Port(port)) }()
 	}
+
 	t.Cleanup(func() {
 		n.server.Close()
 		n.wantNoMemory()

@@ -85,6 +85,7 @@ func TestSlowReadersLeaveRequestMemoryToOthers(t *testing.T) {
 	options.Limits.ResponseMemory = 2 * largeSize
 	withNode(t, options, func(t *testing.T, n *testNode) {
 		n.put("a", make([]byte, 1000))
+
 		var readers []io.Reader
 		for range 3 {
 			c := n.dialRaw(StandalonePort)
@@ -92,6 +93,7 @@ func TestSlowReadersLeaveRequestMemoryToOthers(t *testing.T) {
 			go c.Write(bytes.Repeat([]byte("GET a\r\n"), 400_000))
 			readers = append(readers, c)
 		}
+
 		for range 20 {
 			<-time.After(200 * time.Millisecond)
 			for _, r := range readers {
@@ -99,6 +101,7 @@ func TestSlowReadersLeaveRequestMemoryToOthers(t *testing.T) {
 				noError(t, err)
 			}
 		}
+
 		if got := n.server.backlogBytes.Load(); got > 2*largeSize+3*minChunk {
 			t.Errorf("the readers hold %d of %d bytes", got, 8*largeSize)
 		}

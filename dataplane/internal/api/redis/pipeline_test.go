@@ -140,12 +140,14 @@ func TestConflicts(t *testing.T) {
 			})
 		}
 		c := n.dial(StandalonePort)
+
 		interfere(2)
 		c.run("APPEND {a}1 x -> :2")
 		interfere(1)
 		c.run("MULTI -> +OK\n GET {a}1 -> +QUEUED\n INCR {a}2 -> +QUEUED\n EXEC -> [\"7\" :1]")
 		interfere(1)
 		c.run("WATCH {a}1 -> +OK\n MULTI -> +OK\n INCR {a}2 -> +QUEUED\n EXEC -> nil\n GET {a}2 -> \"1\"")
+
 		interfere(1000)
 		if took := c.pipeline("APPEND {a}1 x -> -TRYAGAIN ..."); took > timeout {
 			t.Errorf("got the reply after %v", took)

@@ -37,6 +37,7 @@ func TestScanReadsSparsePartitionsTogether(t *testing.T) {
 					got = append(got, key.Text)
 				}
 			}
+
 			slices.Sort(got)
 			slices.Sort(want)
 			if lists := int(n.lists.Load()); !slices.Equal(got, want) || lists > test.maxLists {

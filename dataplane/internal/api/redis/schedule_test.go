@@ -21,6 +21,7 @@ func parseSteps(text string) (steps []step) {
 		"eval":      {canLead: true, order: acquires},
 		"eval-read": {canLead: true, order: acquires, hasOnlyRead: true},
 	}
+
 	for command := range strings.SplitSeq(text, ";") {
 		words := bytes.Fields([]byte(command))
 		st := kinds[string(words[0])]

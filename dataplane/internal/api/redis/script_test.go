@@ -21,10 +21,12 @@ func TestHostileScripts(t *testing.T) {
 	t.Parallel()
 	file, err := os.ReadFile("testdata/hostile_scripts.txt")
 	noError(t, err)
+
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.server.workers = sandbox.NewPool(4, 200*time.Millisecond)
 		c := n.dial(StandalonePort)
 		other := n.dial(StandalonePort)
+
 		var want *regexp.Regexp
 		count := 0
 		for line := range strings.SplitSeq(string(file), "\n") {
@@ -35,6 +37,7 @@ func TestHostileScripts(t *testing.T) {
 				if testing.Short() && count%6 != 1 { // many scripts use all of their CPU time
 					continue
 				}
+
 				c.Send(append([]string{"EVAL", "redis.call('set', KEYS[1], 1) " + line}, strings.Fields("8 {h}1 {h}2 {h}3 {h}4 {h}5 {h}6 {h}7 {h}8")...)...)
 				noError(t, c.Flush())
 				other.run(fmt.Sprint("EVAL return(redis.call('incrby',KEYS[1],", count, ")) 1 n", count, " -> :", count))
@@ -44,6 +47,7 @@ func TestHostileScripts(t *testing.T) {
 				c.run("EXISTS {h}1 {h}2 -> :0")
 			}
 		}
+
 		if count < 50 {
 			t.Errorf("got %d scripts, want 50 or more", count)
 		}

@@ -71,6 +71,7 @@ func TestUnsupportedCommandAbortsEverything(t *testing.T) {
 				n.putJSON("{a}malformed", entry.HashFormat, "1")
 				n.putJSON("{a}list", entry.ListFormat, `["`+strings.Repeat("x", largeSize-4)+`"]`)
 				c := n.dial(StandalonePort).run("SET {a}text x -> +OK")
+
 				forms := []string{command}
 				if !strings.HasPrefix(command, "EVAL") {
 					forms = append(forms, "EVAL redis.call('incr',KEYS[1])redis.pcall(unpack(ARGV)) 5 {a}1 {a}list {a}new {a}text {a}malformed "+command)
@@ -80,6 +81,7 @@ func TestUnsupportedCommandAbortsEverything(t *testing.T) {
 					c.pipeline("MULTI -> +OK\n INCR {a}1 -> +QUEUED\n" + form + " -> ...\n INCR {a}2 -> +QUEUED\n EXEC -> -...")
 					c.run("EXISTS {a}1 {a}2 {a}new -> :0")
 				}
+
 				if got, want := n.unsupportedSeries(), fmt.Sprint(labels, " ", 2*len(forms)); !slices.Equal(got, []string{want}) {
 					t.Errorf("got the series %q, want %q", got, want)
 				}
@@ -117,16 +119,19 @@ func TestUnsupportedCommandsAreReported(t *testing.T) {
 		if got, want := n.unsupportedSeries(), []string{"get database 1", "other command 400", "select database 1"}; !slices.Equal(got, want) {
 			t.Errorf("got the series %q, want %q", got, want)
 		}
+
 		recent := n.server.requests.Metrics.Unsupported
 		if got := recent(); len(got) != 3 || got[0].Count != 400 || got[0].Role == "" {
 			t.Errorf("got %+v, want three commands with a role", got)
 		}
+
 		for name := range strings.FieldsSeq(missingFeatures["pub/sub"] + " " + missingFeatures["geospatial indexes"] + " " + missingFeatures["streams"]) {
 			c.run(name + " -> -UNSUPPORTED ...")
 		}
 		if got := recent(); len(got) != status.MaxUnsupported || got[len(got)-1].Command != "xtrim" {
 			t.Errorf("got %+v, want the last %d commands", got, status.MaxUnsupported)
 		}
+
 		<-time.After(status.UnsupportedLifetime)
 		if got := recent(); got != nil {
 			t.Errorf("got %+v after a pause, want none", got)
@@ -141,6 +146,7 @@ func TestFailedScriptInTransaction(t *testing.T) {
 		exec := func(command, reply, value string) {
 			c.run("MULTI -> +OK\n INCR k -> +QUEUED\n" + command + " -> +QUEUED\n EXEC -> " + reply + "\n GETDEL k -> " + value)
 		}
+
 		for _, failure := range []string{
 			"error()", "return(redis.error_reply('LOW'))",
 			`return{err='UNSUPPORTED\32currency'}`, `error{err='UNSUPPORTED\32currency'}`,
@@ -151,6 +157,7 @@ func TestFailedScriptInTransaction(t *testing.T) {
 			}
 			exec(script+"SETNX k 2", "[:1 -...", `"1"`)
 		}
+
 		for _, keys := range []string{" 0", " 1 k"} {
 			exec("EVALSHA "+strings.Repeat("a", digestLength)+keys, "-"+errNoScript.Error(), "nil")
 		}

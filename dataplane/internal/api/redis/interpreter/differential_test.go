@@ -94,6 +94,7 @@ func startReference(t *testing.T) *redistest.Conn {
 	if _, err := exec.LookPath(*reference); err != nil || runtime.GOOS+"/"+runtime.GOARCH != "linux/amd64" {
 		t.Skipf("it needs %s on Linux and amd64", *reference)
 	}
+
 	server := exec.CommandContext(t.Context(), *reference, "--port", "0", "--unixsocket", "socket", "--save", "")
 	server.Dir = t.TempDir()
 	server.Env = []string{"LC_ALL=C"} // Redis compares strings by its locale
@@ -101,6 +102,7 @@ func startReference(t *testing.T) *redistest.Conn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { server.Wait() })
+
 	for began := time.Now(); ; wait.Sleep(t.Context(), 10*time.Millisecond) {
 		socket, err := new(net.Dialer).DialContext(t.Context(), "unix", filepath.Join(server.Dir, "socket"))
 		if err == nil {
@@ -139,6 +141,7 @@ func compareScripts(t *testing.T, count int, next func() string) {
 	in := newEchoing()
 	var differences []string
 	finished := 0
+
 	for range count {
 		script := next()
 		want, err := redis.Do("EVAL", harness, "0", script)
@@ -152,6 +155,7 @@ func compareScripts(t *testing.T, count int, next func() string) {
 			differences = append(differences, fmt.Sprintf("%s\n got %q\nwant %q", script, got.Content(), want.Text))
 		}
 	}
+
 	t.Logf("seed %d: %d of %d scripts differ; %d have no error in Redis", *scriptSeed, len(differences), count, finished)
 	if finished < count/3 {
 		t.Error("too many scripts fail in Redis, so they test little")

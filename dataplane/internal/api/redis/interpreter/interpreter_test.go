@@ -60,6 +60,7 @@ func TestScriptsLeaveNoState(t *testing.T) {
 			t.Errorf("after %s: got %s, want %s", text, got, want)
 		}
 	}
+
 	const draw = `local n = math.random() .. math.random() math.randomseed(1) return n`
 	eval(t, in, draw)
 	if first, second := eval(t, in, draw), eval(t, in, draw); first == second {

@@ -138,6 +138,7 @@ func FuzzBorrowPair(f *testing.F) {
 		f.Add(get[:i] + "0" + get[i:])
 	}
 	f.Add(get + encode("get", "") + encode("del", "a") + encode("get", strings.Repeat("x", 65)))
+
 	f.Fuzz(func(t *testing.T, input string) {
 		l := Limits{ArgumentBytes: 64, CommandBytes: 2000}
 		borrowing := NewReader(strings.NewReader(input), &fakeMemory{limit: 1 << 20})

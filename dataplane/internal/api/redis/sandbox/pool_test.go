@@ -154,6 +154,7 @@ func TestMessagesAreReservedBeforeTheyAreRead(t *testing.T) {
 			}
 			return nil
 		}
+
 		if _, err := p.Run(t.Context(), s); !errors.Is(err, errNoMemory) {
 			t.Errorf("%s: got %v, want %v", text, err, errNoMemory)
 		}

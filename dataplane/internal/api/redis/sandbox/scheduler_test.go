@@ -32,6 +32,7 @@ func TestRolesShareWorkers(t *testing.T) {
 			all, endAll := context.WithCancel(t.Context())
 			ends := map[string]func(){}
 			starts := make(chan string, len(test.steps))
+
 			for step := range strings.FieldsSeq(test.steps) {
 				if end := ends[step]; end != nil {
 					end()
@@ -47,6 +48,7 @@ func TestRolesShareWorkers(t *testing.T) {
 				}
 				synctest.Wait()
 			}
+
 			var started []string
 			for len(starts) > 0 {
 				started = append(started, <-starts)
