@@ -31,6 +31,7 @@ func TestFewRequestsAreCountedExactly(t *testing.T) {
 		key := []byte{0xff}
 		Count(n.Recorder, key, Operation{Partition: 3, Partitions: 4, ValueBytes: 999})
 		key[0] = 'x' // the recorder has a copy
+
 		want := []status.HotKey{
 			{Key: "a", Partition: 1, Requests: 1, Traffic: 10, ReadShare: 0.75},
 			{KeyBase64: []byte{0xff}, Partition: 3, Requests: 0.05, Traffic: 50},
@@ -60,6 +61,7 @@ func TestHeavyKeysAreFoundAmongMany(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startTestNode(t)
 		pass(time.Second)
+
 		for i := range 200_000 {
 			key := "cold/" + strconv.Itoa(i)
 			size := 100
@@ -72,11 +74,13 @@ func TestHeavyKeysAreFoundAmongMany(t *testing.T) {
 			}
 			Count(n.Recorder, key, Operation{Partitions: 1, ValueBytes: size})
 		}
+
 		n.sampler.mu.Lock()
 		if s := &n.sampler; s.samples > 5000 || len(s.byRequests.indices) != summarySize || len(s.byBytes.counts) != summarySize {
 			t.Errorf("got %d samples and %d keys, want at most 5,000 and %d", s.samples, len(s.byRequests.indices), summarySize)
 		}
 		n.sampler.mu.Unlock()
+
 		pass(9 * time.Second)
 		got := n.HotKeys()
 		if len(got.Keys) != 2 || got.Keys[0].Key != "busy" || got.Keys[1].Key != "large" {
@@ -85,6 +89,7 @@ func TestHeavyKeysAreFoundAmongMany(t *testing.T) {
 		wantAbout(t, "all requests", got.Requests, 20_000, 0)
 		wantAbout(t, "requests of busy", got.Keys[0].Requests, 5000, 0.4)
 		wantAbout(t, "traffic of large", got.Keys[1].Traffic, 2*(4<<20+5), 0)
+
 		if level := n.sampler.level.Load(); level != 0 {
 			t.Errorf("got level %d in the next step, want 0", level)
 		}
@@ -98,6 +103,7 @@ func TestWhenKeyIsHot(t *testing.T) {
 		rate, others int // per second
 		isHot        bool
 	}
+
 	for name, c := range map[string]struct {
 		from  func(i int) string
 		steps []step
@@ -124,6 +130,7 @@ func TestWhenKeyIsHot(t *testing.T) {
 						}
 						pass(time.Second)
 					}
+
 					hot := n.HotPartition()
 					if (hot != nil) != s.isHot || (s.isHot && hot.Partition != 2) {
 						t.Fatalf("%+v: got %+v", s, hot)
@@ -147,9 +154,11 @@ func TestRatesOfLargeClusterAreSampled(t *testing.T) {
 			Count(n.Recorder, "k", Operation{Partition: id, Partitions: partitions})
 			Count(n.Recorder, "k", Operation{Partition: 7, Partitions: partitions})
 		}
+
 		if got := len(n.PartitionRates(16)); got != partitions {
 			t.Errorf("16 nodes: got %d rates, want all", got)
 		}
+
 		rates := n.PartitionRates(250)
 		others := 0.0
 		for _, r := range rates {

@@ -187,6 +187,7 @@ func TestWhenRequestsKeepFailing(t *testing.T) {
 			if got := n.Failures(); (got != nil) != c.want || (c.want && got.Count != c.count) {
 				t.Errorf("%s: got %+v, want failures: %v", name, got, c.want)
 			}
+
 			pass(failureGap + time.Second)
 			if got := n.Failures(); got != nil {
 				t.Errorf("%s: got %+v after the end", name, got)

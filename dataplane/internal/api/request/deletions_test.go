@@ -66,6 +66,7 @@ func TestFrequentDeletionsAreAddedUp(t *testing.T) {
 					wait.Sleep(t.Context(), time.Second)
 				}
 			})
+
 			keys := int64(0)
 			for _, d := range got {
 				keys += d.Keys

@@ -53,6 +53,7 @@ func TestForwarderWakesOnlyForRetriesAndLastResponse(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer s.Close()
+
 			f := s.AcquireForwarder(0)
 			defer f.Finish()
 			f.Tracer = b

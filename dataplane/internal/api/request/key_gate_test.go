@@ -28,12 +28,14 @@ func TestGateLetsNoEntryStarve(t *testing.T) {
 		if len(second) != 0 || len(third) != 0 || len(other) != 1 {
 			t.Fatalf("got %d, %d and %d admissions, want only the last", len(second), len(third), len(other))
 		}
+
 		leave()
 		leave()
 		synctest.Wait()
 		if len(second) != 1 || len(third) != 0 {
 			t.Fatalf("got %d and %d admissions, want only the first", len(second), len(third))
 		}
+
 		began := time.Now()
 		(<-third)()
 		if took := time.Since(began); took != replica.MaxTurn {

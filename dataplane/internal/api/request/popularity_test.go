@@ -18,6 +18,7 @@ func TestHotKeyIsMuchMorePopularThanTheOthers(t *testing.T) {
 	for i := range 20 {
 		hotKey(0, fmt.Sprint("order", i, " orders revenue {stats}a {stats}b"))
 	}
+
 	for _, c := range []struct {
 		at         time.Duration
 		keys, want string
