@@ -84,16 +84,33 @@ func TestWritesOfEntry(t *testing.T) {
 	t.Parallel()
 	e := exampleTransaction()
 	e = *e.Clone()
-	if e.WriteCount() != 3 || string(e.Write(1).Key) != "b" || e.Write(2).Kind != Delete || e.Write(0).Sequence != 7 || e.Write(0).LoggedAt != 55 {
-		t.Errorf("got %d writes %+v, want those of the example at its position", e.WriteCount(), e.writes())
+	if n := e.WriteCount(); n != 3 {
+		t.Fatalf("got %d writes, want 3: %+v", n, e.writes())
+	}
+	if got := e.Write(0).Sequence; got != 7 {
+		t.Errorf("write 0: got sequence %d, want that of the entry, 7", got)
+	}
+	if got := e.Write(0).LoggedAt; got != 55 {
+		t.Errorf("write 0: got logged time %d, want that of the entry, 55", got)
+	}
+	if got := e.Write(1).Key; string(got) != "b" {
+		t.Errorf("write 1: got key %q, want b", got)
+	}
+	if got := e.Write(2).Kind; got != Delete {
+		t.Errorf("write 2: got kind %v, want Delete", got)
 	}
 	if r := e.Result(); r != (Result{Sequence: 7, Details: "details"}) {
 		t.Errorf("got result %+v, want sequence 7 and the details", r)
 	}
+
 	put := examples()[1]
-	if put.WriteCount() != 1 || put.Write(0) == nil || string(put.Write(0).Key) != "k" {
-		t.Error("a put does not write its own key")
+	if n := put.WriteCount(); n != 1 {
+		t.Fatalf("a put has %d writes, want 1", n)
 	}
+	if w := put.Write(0); w == nil || string(w.Key) != "k" {
+		t.Errorf("a put has the write %+v, want one of its own key, k", w)
+	}
+
 	if noop := examples()[0]; noop.WriteCount() != 0 {
 		t.Errorf("a no-op has %d writes, want none", noop.WriteCount())
 	}
@@ -142,8 +159,18 @@ func TestRestoredResultKeepsItsTime(t *testing.T) {
 	t.Parallel()
 	for expires, want := range map[LoggedTime]LoggedTime{IdempotencyRetention + 7: IdempotencyRetention + 7, 7: IdempotencyRetention} {
 		e := Entry{Kind: Remember, Existed: true, Value: []byte("details"), Expires: expires, Idempotency: &Idempotency{}}
-		if r := e.IdempotencyResult(); r.LoggedAt+IdempotencyRetention != want || !r.Result.Existed || r.Result.Details != "details" || e.WriteCount() != 0 {
-			t.Errorf("a result that expires at %d: got %+v, want it until %d", expires, r, want)
+		r := e.IdempotencyResult()
+		if got := r.LoggedAt + IdempotencyRetention; got != want {
+			t.Errorf("expiry %d: the result is kept until %d, want %d", expires, got, want)
+		}
+		if !r.Result.Existed {
+			t.Errorf("expiry %d: got Existed false, want true", expires)
+		}
+		if r.Result.Details != "details" {
+			t.Errorf("expiry %d: got details %q, want \"details\"", expires, r.Result.Details)
+		}
+		if n := e.WriteCount(); n != 0 {
+			t.Errorf("expiry %d: got %d writes, want none", expires, n)
 		}
 	}
 }

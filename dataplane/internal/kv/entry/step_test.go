@@ -28,8 +28,14 @@ func TestStepsSurviveEncodingAndCloning(t *testing.T) {
 	t.Parallel()
 	for _, e := range stepExamples() {
 		got, _, err := DecodeEntry(e.AppendTo(nil))
-		if err != nil || !reflect.DeepEqual(&got, e) || !reflect.DeepEqual(e.Clone(), e) {
-			t.Errorf("kind %d: got %+v, %v; want %+v", e.Kind, got, err, e)
+		if err != nil {
+			t.Fatalf("kind %d: %v", e.Kind, err)
+		}
+		if !reflect.DeepEqual(&got, e) {
+			t.Errorf("kind %d: decoded %+v, want %+v", e.Kind, got, e)
+		}
+		if clone := e.Clone(); !reflect.DeepEqual(clone, e) {
+			t.Errorf("kind %d: got the clone %+v, want %+v", e.Kind, clone, e)
 		}
 	}
 }

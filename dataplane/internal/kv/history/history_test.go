@@ -36,9 +36,18 @@ func TestLargeEntryIsShared(t *testing.T) {
 	list[3].Value = make([]byte, largeValue)
 	h := l.Begin(0)
 	h.Add(list[:3])
-	if got, ok := h.After(0, 2*largeValue); !ok || len(got) != 3 || got[0].Sequence != 1 || &got[1].Value[0] != &list[1].Value[0] || got[2].Sequence != 3 {
-		t.Errorf("got %d entries, %v, want 3, with the large value itself", len(got), ok)
+
+	all, ok := h.After(0, 2*largeValue)
+	if !ok || len(all) != 3 {
+		t.Fatalf("got %d entries, %v, want 3, true", len(all), ok)
 	}
+	if first, last := sequences(all); first != 1 || last != 3 {
+		t.Errorf("got entries %d to %d, want 1 to 3", first, last)
+	}
+	if &all[1].Value[0] != &list[1].Value[0] {
+		t.Error("got a copy of the large value, want the value itself")
+	}
+
 	if got, _ := h.After(0, largeValue); len(got) != 1 {
 		t.Errorf("got %d entries within %d bytes, want 1", len(got), largeValue)
 	}
@@ -82,8 +91,12 @@ func TestAfter(t *testing.T) {
 		{4, 10000, 0, 0, false}, {5, 10000, 6, 15, true}, {8, 2 * size, 9, 10, true}, {8, 1, 9, 9, true}, {15, 10000, 0, 0, true}, {16, 10000, 0, 0, false},
 	} {
 		got, ok := h.After(test.after, test.maxBytes)
-		if first, last := sequences(got); ok != test.ok || first != test.first || last != test.last {
-			t.Errorf("After(%d, %d): got %d to %d, %v, want %d to %d, %v", test.after, test.maxBytes, first, last, ok, test.first, test.last, test.ok)
+		if ok != test.ok {
+			t.Errorf("After(%d, %d): got ok %v, want %v", test.after, test.maxBytes, ok, test.ok)
+		}
+		if first, last := sequences(got); first != test.first || last != test.last {
+			t.Errorf("After(%d, %d): got %d to %d, want %d to %d",
+				test.after, test.maxBytes, first, last, test.first, test.last)
 		}
 	}
 

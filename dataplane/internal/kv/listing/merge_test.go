@@ -48,8 +48,18 @@ func TestDatabaseZeroSeeksPastTheOthers(t *testing.T) {
 	t.Parallel()
 	s := &countingSource{fakeSource: fakeSource{keys: bytes.Fields([]byte(".a .holdfast/db/1/a .holdfast/db/2/a .holdfast/db0"))}}
 	page, err := Merge(&Query{ByDatabase: true, Limit: 9, MaxBytes: 1 << 20}, []Source{s})
-	if err != nil || len(page.Items) != 2 || string(page.Items[1].Name) != ".holdfast/db0" || s.steps != 2 {
-		t.Errorf("got %+v, %v after %d steps, want the first key and the last", page, err, s.steps)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if len(page.Items) != 2 {
+		t.Fatalf("got items %+v, want the first key and the last", page.Items)
+	}
+	if got := string(page.Items[1].Name); got != ".holdfast/db0" {
+		t.Errorf("got the second key %q, want .holdfast/db0", got)
+	}
+	if s.steps != 2 {
+		t.Errorf("got %d steps, want 2", s.steps)
 	}
 }
 

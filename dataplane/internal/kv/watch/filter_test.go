@@ -93,8 +93,10 @@ func TestPollsNameOnlyNewTargets(t *testing.T) {
 		second.leave()
 		w.hub.PruneTargets()
 		want("after pruning", 1, true)
-		if f := subscriber.filter; !f.matches([]byte("a")) || f.matches([]byte("ab")) || f.matches([]byte("b")) {
-			t.Errorf("got the filter %v, want only the key a", f.digests)
+		for key, isWatched := range map[string]bool{"a": true, "ab": false, "b": false} {
+			if got := subscriber.filter.matches([]byte(key)); got != isWatched {
+				t.Errorf("the filter matches the key %s: %t, want %t", key, got, isWatched)
+			}
 		}
 
 		for i := range 10 * spareTargets {
@@ -122,8 +124,14 @@ func TestWaitingPollRemembersSkippedEntries(t *testing.T) {
 
 		w.put("{t}a", "1")
 		r, isDue := p.Read(w.read, MaxBatchBytes)
-		if b := r.Batches[0]; !isDue || b.Skipped != 5 || len(b.Entries) != 1 {
-			t.Errorf("got %+v, due: %t; want 5 skipped entries and the change", b, isDue)
+		if !isDue {
+			t.Error("the poll is not due after a related change")
+		}
+		if got := r.Batches[0].Skipped; got != 5 {
+			t.Errorf("got %d skipped entries, want 5", got)
+		}
+		if got := len(r.Batches[0].Entries); got != 1 {
+			t.Errorf("got %d entries, want only the related change", got)
 		}
 	})
 }
@@ -154,7 +162,10 @@ func TestEntriesSentInVainAreCharged(t *testing.T) {
 		{Kind: entry.Put, Key: []byte("a1"), Value: value},
 		{Kind: entry.Put, Key: []byte("b1"), Value: value},
 	})
-	if work.entries != 1 || work.cost <= 100 || work.cost >= 200 {
-		t.Errorf("got %+v, want the cost of one value", work)
+	if work.entries != 1 {
+		t.Errorf("got %d entries sent in vain, want 1", work.entries)
+	}
+	if work.cost <= 100 || work.cost >= 200 {
+		t.Errorf("got cost %d, want that of one value, above 100 and below 200", work.cost)
 	}
 }
