@@ -532,7 +532,14 @@ func TestRememberDoesNotCopyItsBody(t *testing.T) {
 	t.Parallel()
 	body := []byte("\x01details")
 	op := Operation{Action: Remember}
-	if err := op.SetBody(body); err != nil || !op.Result.Existed || &op.Result.Details[0] != &body[1] {
-		t.Errorf("got %+v and %v, want a result that shares the memory of the body", op.Result, err)
+	if err := op.SetBody(body); err != nil {
+		t.Fatal(err)
+	}
+
+	if !op.Result.Existed {
+		t.Error("got Existed false, want true")
+	}
+	if &op.Result.Details[0] != &body[1] {
+		t.Error("got a copy of the details, want them to share the memory of the body")
 	}
 }

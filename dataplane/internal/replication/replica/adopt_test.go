@@ -240,8 +240,11 @@ func TestSupersededIncarnationIsFenced(t *testing.T) {
 			wantSilent(t, n)
 			c.want("logged", Unknown)
 			c.want("too early", NotPrimary)
-			if !n.group.Fenced() || n.view.MayRead(c.now) || n.view.MayReadClean(c.now) {
-				t.Errorf("got fenced %t, view %+v; want true, and no reads", n.group.Fenced(), n.view)
+			if !n.group.Fenced() {
+				t.Error("the superseded incarnation is not fenced")
+			}
+			if n.view.MayRead(c.now) || n.view.MayReadClean(c.now) {
+				t.Errorf("got view %+v, want one that allows no reads", n.view)
 			}
 
 			n.group.Propose(c.now, c.operation("after", Get, "k", ""))

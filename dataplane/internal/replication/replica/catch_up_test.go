@@ -292,12 +292,22 @@ func TestLogRetainedForSlowLearnerIsBounded(t *testing.T) { // K1
 	const limit = 2000
 	c := clusterWithStalledLearner(t, limit, 100)
 	s := c.status("n1")
-	if s.LogBytes > 2*limit || len(s.Learners) != 1 || s.Learners[0].PausedUntil == 0 {
-		t.Errorf("got %d bytes of log and learners %+v, want at most %d and a paused learner", s.LogBytes, s.Learners, 2*limit)
+	if s.LogBytes > 2*limit {
+		t.Errorf("got %d bytes of log, want at most %d", s.LogBytes, 2*limit)
 	}
+	if len(s.Learners) != 1 || s.Learners[0].PausedUntil == 0 {
+		t.Errorf("got learners %+v, want one that is paused", s.Learners)
+	}
+
 	found := c.nodes["n1"].pausedLearners()
-	if len(found) != 1 || found[0].Learner != "n3" || found[0].Pause == 0 {
-		t.Errorf("got observations %+v, want one for n3 with a pause", found)
+	if len(found) != 1 {
+		t.Fatalf("got observations %+v, want one", found)
+	}
+	if found[0].Learner != "n3" {
+		t.Errorf("got an observation for learner %q, want n3", found[0].Learner)
+	}
+	if found[0].Pause == 0 {
+		t.Error("got an observation without a pause, want one with a pause")
 	}
 
 	c.snapshotRequests = nil
@@ -902,9 +912,14 @@ func TestIncomingReplicaIsThrottled(t *testing.T) {
 
 	pr := n1.group.replicas[0].progressOf("n3")
 	all := n1.group.CatchUpBacklog()
-	if pr.state != stateReplicate || pr.match > missed/2 || all == 0 {
-		t.Fatalf("before AllowCatchUp: got state %d, match %d, backlog %d bytes; want replicating, at most %d, and more than 0",
-			pr.state, pr.match, all, missed/2)
+	if pr.state != stateReplicate {
+		t.Fatalf("before AllowCatchUp: got state %d, want replicating", pr.state)
+	}
+	if pr.match > missed/2 {
+		t.Fatalf("before AllowCatchUp: got match %d, want at most %d", pr.match, missed/2)
+	}
+	if all == 0 {
+		t.Fatal("before AllowCatchUp: got no backlog, want some")
 	}
 
 	held := c.status("n1").FirstSequence

@@ -595,7 +595,15 @@ func TestOutgoingPrimaryHandsOverToIncomingReplica(t *testing.T) {
 	c.addLearner("n4")
 	c.move(partition.Move{From: "n1", To: "n4"})
 	c.advance(5 * time.Second)
-	if p := c.m.Partitions[0]; p.Primary != "n4" || len(p.Replicas) != 3 || !p.IsLearner("n1") {
-		t.Fatalf("got %+v, want primary n4, three replicas, and n1 as learner", p)
+
+	p := c.m.Partitions[0]
+	if p.Primary != "n4" {
+		t.Errorf("got primary %q, want n4", p.Primary)
+	}
+	if len(p.Replicas) != 3 {
+		t.Errorf("got replicas %v, want three", p.Replicas)
+	}
+	if !p.IsLearner("n1") {
+		t.Errorf("got learners %v, want n1 among them", p.Learners)
 	}
 }

@@ -45,8 +45,13 @@ func TestCorruptReplicaIsReported(t *testing.T) {
 			t.Parallel()
 			c, n := test.happen(t)
 			c.settle()
-			if len(n.observations) != 1 || n.observations[0].Kind != CorruptReplica || n.observations[0].Reason == "" {
-				t.Fatalf("got observations %+v, want CorruptReplica with a reason", n.observations)
+
+			if len(n.observations) != 1 {
+				t.Fatalf("got observations %+v, want one", n.observations)
+			}
+			if got := n.observations[0]; got.Kind != CorruptReplica || got.Reason == "" {
+				t.Fatalf("got an observation of kind %d with reason %q, want CorruptReplica with a reason",
+					got.Kind, got.Reason)
 			}
 			if s := c.status(n.self.Node); s.Mark != partition.Diverged {
 				t.Errorf("got mark %v, want diverged", s.Mark)
@@ -90,8 +95,16 @@ func TestDamagedCopyIsReplaced(t *testing.T) { // C9
 		c.put("without coordinators")
 		c.setPrimary("n3", "n3")
 		c.advance(3 * time.Second)
-		if s := c.status(id); s.Role != Secondary || s.Mark != partition.Unmarked || c.nodes[id].state == damaged {
-			t.Errorf("%s was damaged: got %+v, want a secondary with a new copy", id, s)
+
+		s := c.status(id)
+		if s.Role != Secondary {
+			t.Errorf("%s was damaged: got role %v, want secondary", id, s.Role)
+		}
+		if s.Mark != partition.Unmarked {
+			t.Errorf("%s was damaged: got mark %v, want none", id, s.Mark)
+		}
+		if c.nodes[id].state == damaged {
+			t.Errorf("%s still has its damaged copy, want a new one", id)
 		}
 	}
 }
@@ -148,8 +161,14 @@ func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 
 			c.setPrimary("n1", "n1", "n2") // the coordinators have received the mark
 			c.advance(3 * time.Second)
-			if s := c.status("n3"); n3.state == old || s.Mark != partition.Unmarked || s.Last != c.status("n1").Last {
-				t.Errorf("got %+v, want a new copy with the log of n1", s)
+			if n3.state == old {
+				t.Error("n3 still has its old copy, want a new one")
+			}
+			if got := c.status("n3").Mark; got != partition.Unmarked {
+				t.Errorf("n3: got mark %v, want none", got)
+			}
+			if got, want := c.status("n3").Last, c.status("n1").Last; got != want {
+				t.Errorf("n3's log ends at %d, want %d", got, want)
 			}
 			c.put("with n3 as learner")
 		})
@@ -296,8 +315,12 @@ func TestHashesAreComparedAtOneSequence(t *testing.T) {
 		c.do("n1", c.operation(fmt.Sprint(i), Put, "k", "v"))
 		c.advance(50 * time.Millisecond)
 	}
-	if len(n1.observations) == 0 || n1.observations[0].Kind != HashesEqual || n1.observations[0].HashCount != 3 {
-		t.Fatalf("got observations %+v, want three equal hashes", n1.observations)
+
+	if len(n1.observations) == 0 {
+		t.Fatal("got no observation, want the result of a comparison")
+	}
+	if got := n1.observations[0]; got.Kind != HashesEqual || got.HashCount != 3 {
+		t.Fatalf("got an observation of kind %d with %d hashes, want HashesEqual with 3", got.Kind, got.HashCount)
 	}
 }
 

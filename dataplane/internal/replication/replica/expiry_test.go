@@ -33,8 +33,11 @@ func TestExpiryIsCommittedBeforeItIsVisible(t *testing.T) {
 	c.do("n1", c.operation("after", Get, "k", ""))
 	c.wantNoResponse("after")
 	gone := c.nodes["n1"].group.replicas[0].log.at(3)
-	if gone == nil || gone.Kind != entry.Delete || !gone.Existed {
-		t.Fatalf("got entry 3 %+v, want the delete of an existing value", gone)
+	if gone == nil {
+		t.Fatal("the log has no entry 3, want the delete of the expired value")
+	}
+	if gone.Kind != entry.Delete || !gone.Existed {
+		t.Fatalf("entry 3: got kind %v and Existed %t, want Delete and true", gone.Kind, gone.Existed)
 	}
 
 	c.do("n1", c.operation("another", Get, "k", "")) // this read waits for the same entry
@@ -112,8 +115,11 @@ func TestTouchKeepsValue(t *testing.T) {
 	c.advance(time.Second)
 	c.do("n1", c.operation("get", Get, "k", ""))
 	a := c.want("get", Found)
-	if string(a.Value) != "w" || a.Format != "text/plain" || a.ExpiresIn < 58*time.Second || a.ExpiresIn > 59*time.Second {
-		t.Errorf("got %q of format %q, which expires in %v; want \"w\" of format text/plain, and 59 s", a.Value, a.Format, a.ExpiresIn)
+	if string(a.Value) != "w" || a.Format != "text/plain" {
+		t.Errorf("got %q of format %q, want \"w\" of format text/plain", a.Value, a.Format)
+	}
+	if a.ExpiresIn < 58*time.Second || a.ExpiresIn > 59*time.Second {
+		t.Errorf("the value expires in %v, want 58 to 59 s", a.ExpiresIn)
 	}
 	if e := c.nodes["n1"].group.replicas[0].log.at(4); e == nil || !e.Refreshed {
 		t.Errorf("got entry 4 %+v, want one that only changes the expiry", e)

@@ -14,9 +14,14 @@ func heldCluster(t *testing.T) *cluster {
 	c.waitUntilServing("n1")
 	c.advance(time.Second) // the primary is quiescent
 	point, result := c.nodes["n1"].group.Hold(c.now, 7, 0)
-	if s := c.status("n1"); result != Held || point.Position.Sequence != s.Applied || point.Lineage != s.Lineage {
-		t.Fatalf("hold: got %+v and %q, want the state of %+v", point, result, s)
+	if result != Held {
+		t.Fatalf("hold: got %q, want %q", result, Held)
 	}
+	if s := c.status("n1"); point.Position.Sequence != s.Applied || point.Lineage != s.Lineage {
+		t.Fatalf("hold: got sequence %d in lineage %d, want %d in %d",
+			point.Position.Sequence, point.Lineage, s.Applied, s.Lineage)
+	}
+
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.wantNoResponse("put")
 	return c
@@ -93,8 +98,14 @@ func TestStrandedPrimaryIsHeldWithItsTail(t *testing.T) { // B4
 	g := c.nodes["n2"].group
 	for pause, want := range map[time.Duration]HoldResult{0: Held, 2 * MaxHold: HoldOver} {
 		point, result := g.Hold(c.now, 8, 0)
-		if tail := g.Tail(0); result != Held || len(tail) != 2 || tail[0].Sequence != written || point.Position.Sequence != written-1 {
-			t.Fatalf("got %q, %+v and the tail %v, want the write and the no-op entry", result, point, tail)
+		if result != Held {
+			t.Fatalf("hold: got %q, want %q", result, Held)
+		}
+		if tail := g.Tail(0); len(tail) != 2 || tail[0].Sequence != written {
+			t.Fatalf("got the tail %v, want the write at sequence %d and the no-op entry", tail, written)
+		}
+		if point.Position.Sequence != written-1 {
+			t.Fatalf("got a point at sequence %d, want %d", point.Position.Sequence, written-1)
 		}
 
 		c.advance(pause)

@@ -173,8 +173,15 @@ func TestLeaseOfLearnersEarlierIncarnationDoesNotCount(t *testing.T) { // L3, L5
 	c.waitUntilServing("n2")
 
 	r := c.nodes["n2"].group.replicas[0]
-	if pr := r.progressOf("n3"); pr.inSync || !pr.incarnation.IsZero() || pr.lease.until <= c.now {
-		t.Fatalf("got progress %+v, want a learner's lease without any other reply", pr)
+	learner := r.progressOf("n3")
+	if learner.inSync {
+		t.Fatal("n3 is in sync, want it to be a learner")
+	}
+	if !learner.incarnation.IsZero() {
+		t.Fatalf("n2 knows incarnation %v of n3, want none: only replies to beacons arrive", learner.incarnation)
+	}
+	if learner.lease.until <= c.now {
+		t.Fatalf("got a lease from n3 until %v, want one beyond %v", learner.lease.until, c.now)
 	}
 
 	c.kill("n3")

@@ -58,8 +58,16 @@ func TestSecondUnsafeRecoveryMayChooseObsoleteCopy(t *testing.T) { // lineages
 	c.advance(time.Second)
 	c.recoverUnsafely("n3", 9)
 	c.advance(2 * time.Second)
-	if s := c.status("n3"); s.Last != 3 || s.Role != Committing || s.Lineage != 9 {
-		t.Fatalf("got n3 %+v, want the old entries in lineage 9, in role committing", s)
+
+	s := c.status("n3")
+	if s.Last != 3 {
+		t.Errorf("n3's log ends at %d, want 3, with the old entries", s.Last)
+	}
+	if s.Role != Committing {
+		t.Errorf("n3 is %v, want committing", s.Role)
+	}
+	if s.Lineage != 9 {
+		t.Errorf("n3: got lineage %d, want 9", s.Lineage)
 	}
 }
 
@@ -90,8 +98,12 @@ func TestSnapshotOfOldLineageLeavesCopyObsolete(t *testing.T) { // K1, lineage
 	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)
 	c.settle()
 	last := n3.disk[len(n3.disk)-1]
-	if s := c.status("n3"); s.Lineage != 8 || last.Lineage != 8 || last.Adopted != s.Epoch {
-		t.Fatalf("got n3 %+v, last record %+v; want a valid copy of lineage 8 in both", s, last)
+	s := c.status("n3")
+	if s.Lineage != 8 {
+		t.Errorf("n3: got lineage %d, want 8", s.Lineage)
+	}
+	if last.Lineage != 8 || last.Adopted != s.Epoch {
+		t.Errorf("last record: got lineage %d and adopted epoch %d, want 8 and %d", last.Lineage, last.Adopted, s.Epoch)
 	}
 }
 
@@ -119,8 +131,15 @@ func TestNoTakeoverDuringSnapshotInstall(t *testing.T) { // K1, T1
 	n3.state.applied = meta.Applied
 	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)
 	c.advance(time.Second)
-	if s := c.status("n3"); s.Lineage != 8 || s.Role != Committing || s.Last != meta.Applied.Sequence+1 {
-		t.Fatalf("got n3 %+v, want a valid copy of lineage 8 in role committing", s)
+	s := c.status("n3")
+	if s.Lineage != 8 {
+		t.Errorf("n3: got lineage %d, want 8", s.Lineage)
+	}
+	if s.Role != Committing {
+		t.Errorf("n3 is %v after the installation, want committing", s.Role)
+	}
+	if want := meta.Applied.Sequence + 1; s.Last != want {
+		t.Errorf("n3's log ends at %d, want %d", s.Last, want)
 	}
 }
 

@@ -300,11 +300,21 @@ func TestEntriesThatAreNotContiguousAreRejected(t *testing.T) { // W2
 			c.forge("n1", "n2", Message{Kind: Append, Previous: test.previous, Entries: test.entries, Committed: 9})
 
 			after := c.status("n2")
-			if len(n2.disk) != written || after.Last != before.Last || after.Committed != before.Committed {
-				t.Errorf("got %d new records and a log that ends at %d, want 0 and %d", len(n2.disk)-written, after.Last, before.Last)
+			if len(n2.disk) != written {
+				t.Errorf("got %d new records, want 0", len(n2.disk)-written)
 			}
-			if f := n2.observations; len(f) != 1 || f[0].Kind != InvalidEntries || f[0].Sender != "n1" {
-				t.Errorf("got observations %+v, want InvalidEntries from n1", f)
+			if after.Last != before.Last {
+				t.Errorf("got a log that ends at %d, want %d", after.Last, before.Last)
+			}
+			if after.Committed != before.Committed {
+				t.Errorf("got committed %d, want %d", after.Committed, before.Committed)
+			}
+
+			if len(n2.observations) != 1 {
+				t.Fatalf("got observations %+v, want one", n2.observations)
+			}
+			if got := n2.observations[0]; got.Kind != InvalidEntries || got.Sender != "n1" {
+				t.Errorf("got an observation of kind %d from %q, want InvalidEntries from n1", got.Kind, got.Sender)
 			}
 
 			c.deliverHeld(anyMessage)

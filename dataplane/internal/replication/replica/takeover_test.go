@@ -173,8 +173,12 @@ func TestFetchedEntriesThatAreNotContiguousAreRejected(t *testing.T) { // T1
 	if got := c.status("n2").Last; got != last {
 		t.Errorf("got a log that ends at %d, want %d", got, last)
 	}
-	if f := n2.observations; len(f) != 1 || f[0].Kind != InvalidEntries || f[0].Sender != "n3" {
-		t.Errorf("got observations %+v, want InvalidEntries from n3", f)
+
+	if len(n2.observations) != 1 {
+		t.Fatalf("got observations %+v, want one", n2.observations)
+	}
+	if got := n2.observations[0]; got.Kind != InvalidEntries || got.Sender != "n3" {
+		t.Errorf("got an observation of kind %d from %q, want InvalidEntries from n3", got.Kind, got.Sender)
 	}
 }
 

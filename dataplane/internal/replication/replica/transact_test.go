@@ -77,8 +77,14 @@ func TestTransactionChangesKeysTogether(t *testing.T) {
 		Checks: []transaction.Check{{Key: []byte("a"), Condition: transaction.Absent}},
 		Then:   []transaction.Op{putOp("a", "1"), putOp("b", "x"), {Action: transaction.Delete, Key: []byte("c")}},
 	})
-	if r.FailedCheck != -1 || len(r.Operations) != 3 || r.Operations[0].Existed || r.Operations[2].Existed {
-		t.Errorf("got result %+v, want three operations on absent keys", r)
+	if r.FailedCheck != -1 {
+		t.Errorf("got failed check %d, want none", r.FailedCheck)
+	}
+	if len(r.Operations) != 3 {
+		t.Fatalf("got %d results of operations, want 3", len(r.Operations))
+	}
+	if put, del := r.Operations[0], r.Operations[2]; put.Existed || del.Existed {
+		t.Errorf("got Existed %t for key a and %t for key c, want both absent", put.Existed, del.Existed)
 	}
 
 	c.advance(100 * time.Millisecond)
@@ -96,8 +102,15 @@ func TestTransactionChangesKeysTogether(t *testing.T) {
 		Then:          []transaction.Op{putOp("b", "y")},
 		ReturnCurrent: true,
 	})
-	if r.FailedCheck != 1 || r.Current == nil || string(r.Current.Data) != "1" || r.Current.Sequence != a.Sequence {
-		t.Errorf("got result %+v, want the current value of the second check's key", r)
+	if r.FailedCheck != 1 {
+		t.Errorf("got failed check %d, want 1", r.FailedCheck)
+	}
+	if r.Current == nil {
+		t.Fatal("got no current value, want that of the second check's key")
+	}
+	if string(r.Current.Data) != "1" || r.Current.Sequence != a.Sequence {
+		t.Errorf("got the current value %q from sequence %d, want \"1\" from %d",
+			r.Current.Data, r.Current.Sequence, a.Sequence)
 	}
 	c.wantValue("b", "x")
 }
@@ -179,8 +192,14 @@ func TestIncrementKeepsTTLAndFormat(t *testing.T) {
 	before, _, _ := c.nodes["n1"].state.Lookup([]byte("k"))
 	c.transact("add", true, transaction.Transaction{Then: []transaction.Op{addOp("k", 1)}})
 	after, _, _ := c.nodes["n1"].state.Lookup([]byte("k"))
-	if after.Expires != before.Expires || after.Format != "text/plain" || before.Expires == 0 {
-		t.Errorf("got version %+v, want expiry and format of %+v", after, before)
+	if before.Expires == 0 {
+		t.Error("the value never expires before the increment, want it to have a TTL")
+	}
+	if after.Expires != before.Expires {
+		t.Errorf("got expiry %d, want %d as before the increment", after.Expires, before.Expires)
+	}
+	if after.Format != "text/plain" {
+		t.Errorf("got format %q, want text/plain", after.Format)
 	}
 
 	add := addOp("k", 1)
@@ -233,13 +252,20 @@ func TestKeysOfTransactionAreDirty(t *testing.T) {
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == Ack }
 	c.do("n1", c.transaction("t", transaction.Transaction{Then: []transaction.Op{putOp("a", "1"), putOp("b", "2")}}))
 	dirty := c.nodes["n2"].view.DirtyKeys
-	if dirty.IsClean([]byte("a")) || dirty.IsClean([]byte("b")) || dirty.AllClean() {
-		t.Error("a key of an unapplied transaction is clean, want all dirty")
+	if a, b := dirty.IsClean([]byte("a")), dirty.IsClean([]byte("b")); a || b {
+		t.Errorf("unapplied transaction: got a clean %t and b clean %t, want both dirty", a, b)
 	}
+	if dirty.AllClean() {
+		t.Error("unapplied transaction: got AllClean true, want false")
+	}
+
 	c.deliverHeld(anyMessage)
 	c.advance(100 * time.Millisecond)
-	if !dirty.IsClean([]byte("a")) || !dirty.IsClean([]byte("b")) || !dirty.AllClean() {
-		t.Error("a key is dirty after the transaction was applied, want all clean")
+	if a, b := dirty.IsClean([]byte("a")), dirty.IsClean([]byte("b")); !a || !b {
+		t.Errorf("applied transaction: got a clean %t and b clean %t, want both clean", a, b)
+	}
+	if !dirty.AllClean() {
+		t.Error("applied transaction: got AllClean false, want true")
 	}
 }
 
@@ -255,8 +281,12 @@ func TestTransactionOnExpiredValue(t *testing.T) {
 		Checks: []transaction.Check{{Key: []byte("k"), Condition: transaction.Absent}},
 		Then:   []transaction.Op{addOp("k", 3)},
 	})
-	if r.FailedCheck != -1 || r.Operations[0].Existed || r.Operations[0].Sum != 3 {
-		t.Errorf("got result %+v, want an absent key", r)
+
+	if r.FailedCheck != -1 {
+		t.Fatalf("got failed check %d, want none: the key is absent", r.FailedCheck)
+	}
+	if got := r.Operations[0]; got.Existed || got.Sum != 3 {
+		t.Errorf("increment: got Existed %t and sum %d, want false and 3", got.Existed, got.Sum)
 	}
 }
 
