@@ -46,8 +46,15 @@ func TestPieceOfSlowSnapshotArrivesInTime(t *testing.T) {
 		s := session{snapshot: slowSnapshot{}}
 		began := time.Now()
 		piece, _, err := s.read(0, maxPieceBytes)
-		if took := time.Since(began); err != nil || len(piece) == 0 || took >= kindPiece.timeout() {
-			t.Errorf("got %d bytes after %v, %v; want a piece within %v", len(piece), took, err, kindPiece.timeout())
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if len(piece) == 0 {
+			t.Error("got an empty piece, want some bytes")
+		}
+		if took := time.Since(began); took >= kindPiece.timeout() {
+			t.Errorf("got the piece after %v, want it within %v", took, kindPiece.timeout())
 		}
 	})
 }

@@ -206,8 +206,15 @@ func TestWritesAreAcknowledgedAfterSync(t *testing.T) {
 	})
 
 	for id, end := range results {
-		if got := <-end; got.delivery != routing.Replied || got.response.Outcome != replica.Done || got.response.Partition != partition.ID(id) {
-			t.Errorf("write to %v: got %+v, want Done from that partition", partition.ID(id), got)
+		got, want := <-end, partition.ID(id)
+		if got.delivery != routing.Replied {
+			t.Errorf("write to %v: got delivery %v, want Replied", want, got.delivery)
+		}
+		if got.response.Outcome != replica.Done {
+			t.Errorf("write to %v: got outcome %d, want Done", want, got.response.Outcome)
+		}
+		if got.response.Partition != want {
+			t.Errorf("write to %v: got a response from %v", want, got.response.Partition)
 		}
 	}
 
@@ -225,9 +232,18 @@ func TestOperationsAboveLimitAreRejected(t *testing.T) {
 	defer stop()
 	first := submitPut(e, 0, 1, make([]byte, 6_000))
 	second := submitPut(e, 0, 2, make([]byte, 6_000))
-	if got := <-second; got.delivery != routing.Replied || got.response.Outcome != replica.Overloaded || got.response.Epoch != 0 {
-		t.Errorf("write above the limit: got %+v, want Overloaded without an epoch", got)
+
+	rejected := <-second
+	if rejected.delivery != routing.Replied {
+		t.Errorf("write above the limit: got delivery %v, want Replied", rejected.delivery)
 	}
+	if rejected.response.Outcome != replica.Overloaded {
+		t.Errorf("write above the limit: got outcome %d, want Overloaded", rejected.response.Outcome)
+	}
+	if rejected.response.Epoch != 0 {
+		t.Errorf("write above the limit: got epoch %d, want none", rejected.response.Epoch)
+	}
+
 	stop()
 	if got := <-first; got.delivery == routing.Replied {
 		t.Errorf("write that is not synced, after stop: got %+v, want no reply", got)

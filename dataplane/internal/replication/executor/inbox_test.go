@@ -68,9 +68,17 @@ func TestClosedInboxRejectsInputs(t *testing.T) {
 	t.Parallel()
 	in := newInbox(100)
 	in.close()
-	if in.addEvent(nil) || in.addMessages(peer.Data, []peer.Message{{}}, 1) || in.addOperation(&replica.Operation{}) {
-		t.Error("closed inbox accepted an input")
+
+	if in.addEvent(nil) {
+		t.Error("closed inbox accepted an event")
 	}
+	if in.addMessages(peer.Data, []peer.Message{{}}, 1) {
+		t.Error("closed inbox accepted a message")
+	}
+	if in.addOperation(&replica.Operation{}) {
+		t.Error("closed inbox accepted an operation")
+	}
+
 	in.addSynced(0, 0, 1)
 	if b := in.take(batch{}); len(b.synced) != 0 {
 		t.Error("closed inbox accepted synced records")

@@ -60,8 +60,14 @@ func TestReservationOfLargeWriteEnds(t *testing.T) {
 	}
 
 	never := now.Add(time.Hour)
-	if !large.admit(now, write(never)) || large.admit(now, write(never)) || large.admit(now, write(now.Add(2*maxReservation))) {
-		t.Fatal("want only the first write admitted")
+	if !large.admit(now, write(never)) {
+		t.Fatal("first write not admitted")
+	}
+	if large.admit(now, write(never)) {
+		t.Fatal("second write admitted together with the first")
+	}
+	if large.admit(now, write(now.Add(2*maxReservation))) {
+		t.Fatal("third write admitted together with the first")
 	}
 	if _, ok := large.dequeue(now.Add(maxReservation - 1)); ok {
 		t.Error("second write admitted before the first reservation ended")

@@ -56,8 +56,17 @@ func TestReadNeedsViewAndLease(t *testing.T) {
 		t.Error("first serving view: Publish returned false, want true")
 	}
 	a, ok := get()
-	if !ok || a.Outcome != replica.Found || string(a.Value) != "v" || a.Lineage != 7 || a.Epoch != 3 || a.Result.Sequence != 1 {
-		t.Errorf("read with a lease: got %+v, %t", a, ok)
+	if !ok {
+		t.Fatal("read with a lease not served")
+	}
+	if a.Outcome != replica.Found || string(a.Value) != "v" {
+		t.Errorf("read with a lease: got outcome %d and value %q, want Found and v", a.Outcome, a.Value)
+	}
+	if a.Lineage != 7 || a.Epoch != 3 {
+		t.Errorf("read with a lease: got lineage %d and epoch %d, want 7 and 3", a.Lineage, a.Epoch)
+	}
+	if a.Result.Sequence != 1 {
+		t.Errorf("read with a lease: got sequence %d, want 1", a.Result.Sequence)
 	}
 
 	if p.Publish(0, (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(100)) {
@@ -114,8 +123,15 @@ func TestReadBatchChecksEachLeaseLast(t *testing.T) {
 			putAll(1+readings, strings.Repeat("v", replica.MaxBatchReadBytes))
 			return now
 		})
-		if served != want || readings != 1 || (next == metrics.ReadLocal) != (want == len(ops)) {
-			t.Errorf("at %d: got %d reads, then %v, with %d clock readings, want %d reads", now, served, next, readings, want)
+
+		if served != want {
+			t.Errorf("at %d: got %d reads, want %d", now, served, want)
+		}
+		if readings != 1 {
+			t.Errorf("at %d: got %d clock readings, want 1", now, readings)
+		}
+		if wantLocal := want == len(ops); (next == metrics.ReadLocal) != wantLocal {
+			t.Errorf("at %d: got result %v after the batch, want ReadLocal: %t", now, next, wantLocal)
 		}
 		for i, r := range responses {
 			if (i < want && string(r.Value) != "before") || (i >= want && r.Value != nil) {
@@ -325,8 +341,14 @@ func TestCountHasOnlyPartitionsThatMayBeRead(t *testing.T) {
 
 	page, others, _ := p.List(storage.ForList, &listing.Query{Count: true}, []partition.ID{0, 1, 1, 2, 3, 4, 5, 6}, func() replica.Time { return 100 })
 	slices.Sort(others)
-	if page.Count != 1+2 || len(page.Items) != 0 || !slices.Equal(others, []partition.ID{2, 3, 4, 5, 6}) {
-		t.Errorf("got %+v without %v, want the 3 keys of partitions 0 and 1", page, others)
+	if page.Count != 1+2 {
+		t.Errorf("got count %d, want the 3 keys of partitions 0 and 1", page.Count)
+	}
+	if len(page.Items) != 0 {
+		t.Errorf("got items %+v, want none", page.Items)
+	}
+	if want := []partition.ID{2, 3, 4, 5, 6}; !slices.Equal(others, want) {
+		t.Errorf("got the uncounted partitions %v, want %v", others, want)
 	}
 }
 

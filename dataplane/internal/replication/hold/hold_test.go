@@ -40,8 +40,14 @@ func TestAttemptResumesAllAfterLastReply(t *testing.T) { // B2
 
 		early := a.Reply(holds[1], test.hold, test.err)
 		resumes := a.Reply(holds[0], []Reply{held(10), held(12)}, nil)
-		if len(early) != 0 || len(resumes) != 2 || !resumes[1].IsResume || resumes[1].ID != 7 {
-			t.Fatalf("got %+v and then %+v, want both resumes after the last reply", early, resumes)
+		if len(early) != 0 {
+			t.Fatalf("got requests %+v before the last reply, want none", early)
+		}
+		if len(resumes) != 2 {
+			t.Fatalf("got requests %+v after the last reply, want 2", resumes)
+		}
+		if got := resumes[1]; !got.IsResume || got.ID != 7 {
+			t.Fatalf("got the second request %+v, want a resume with ID 7", got)
 		}
 
 		a.Reply(resumes[0], []Reply{held(0), held(0)}, nil)
@@ -51,8 +57,14 @@ func TestAttemptResumesAllAfterLastReply(t *testing.T) { // B2
 
 		a.Reply(resumes[1], test.resume, nil)
 		points, err := a.Result()
-		if !a.IsDone() || fmt.Sprint(err) != test.want || (err == nil && !slices.Equal(points, []replica.Point{{Hash: 10}, {Hash: 11}, {Hash: 12}})) {
-			t.Errorf("got %+v and %v, want error %s", points, err, test.want)
+		if !a.IsDone() {
+			t.Errorf("the attempt is not done after the last confirmation, want it to end with error %s", test.want)
+		}
+		if fmt.Sprint(err) != test.want {
+			t.Errorf("got error %v, want %s", err, test.want)
+		}
+		if want := []replica.Point{{Hash: 10}, {Hash: 11}, {Hash: 12}}; err == nil && !slices.Equal(points, want) {
+			t.Errorf("got points %+v, want %+v", points, want)
 		}
 	}
 }
@@ -60,8 +72,14 @@ func TestAttemptResumesAllAfterLastReply(t *testing.T) { // B2
 func TestPartitionWithoutPrimaryHoldsNoOther(t *testing.T) {
 	t.Parallel()
 	a, holds := Begin(7, mapWithPrimaries("n1", ""))
-	if _, err := a.Result(); len(holds) > 0 || !a.IsDone() || err == nil {
-		t.Errorf("got %+v and %v, want only an error", holds, err)
+	if _, err := a.Result(); err == nil {
+		t.Error("got no error for a partition without a primary")
+	}
+	if len(holds) > 0 {
+		t.Errorf("got requests %+v, want none", holds)
+	}
+	if !a.IsDone() {
+		t.Error("the attempt is not done, want it to end at once")
 	}
 }
 

@@ -47,8 +47,12 @@ func (d *driver) next() Decision { return d.r.Next(d.now, d.m) }
 func sends(to partition.NodeID, epoch partition.Epoch) event {
 	return func(d *driver) {
 		d.t.Helper()
-		if got := d.next(); got.Step != Send || got.To != to || got.Epoch != epoch {
-			d.t.Fatalf("at %v: got %+v, want Send to %s in epoch %d", d.now, got, to, epoch)
+		got := d.next()
+		if got.Step != Send {
+			d.t.Fatalf("at %v: got %+v, want the step Send", d.now, got)
+		}
+		if got.To != to || got.Epoch != epoch {
+			d.t.Fatalf("at %v: got Send to %s in epoch %d, want to %s in epoch %d", d.now, got.To, got.Epoch, to, epoch)
 		}
 	}
 }
@@ -66,8 +70,15 @@ func sendsAttempt(number int) event {
 func waitsForMap(until replica.Time) event {
 	return func(d *driver) {
 		d.t.Helper()
-		if got := d.next(); got.Step != WaitForMap || got.Until != until || got.MapVersion != d.m.Version {
-			d.t.Fatalf("at %v: got %+v, want WaitForMap until %v with version %d", d.now, got, until, d.m.Version)
+		got := d.next()
+		if got.Step != WaitForMap {
+			d.t.Fatalf("at %v: got %+v, want the step WaitForMap", d.now, got)
+		}
+		if got.Until != until {
+			d.t.Fatalf("at %v: got WaitForMap until %v, want until %v", d.now, got.Until, until)
+		}
+		if got.MapVersion != d.m.Version {
+			d.t.Fatalf("at %v: got WaitForMap with version %d, want %d", d.now, got.MapVersion, d.m.Version)
 		}
 	}
 }
@@ -85,8 +96,13 @@ func waitsForResponse(until replica.Time) event {
 func finishes(v Verdict, reason Reason) event {
 	return func(d *driver) {
 		d.t.Helper()
-		if got := d.next(); got.Step != Finish || got.Verdict != v || got.Reason != reason {
-			d.t.Fatalf("at %v: got %+v, want verdict %d with reason %d", d.now, got, v, reason)
+		got := d.next()
+		if got.Step != Finish {
+			d.t.Fatalf("at %v: got %+v, want the step Finish", d.now, got)
+		}
+		if got.Verdict != v || got.Reason != reason {
+			d.t.Fatalf("at %v: got verdict %d with reason %d, want %d with %d",
+				d.now, got.Verdict, got.Reason, v, reason)
 		}
 	}
 }
@@ -95,8 +111,15 @@ func finishes(v Verdict, reason Reason) event {
 func finishesWith(o replica.Outcome) event {
 	return func(d *driver) {
 		d.t.Helper()
-		if got := d.next(); got.Step != Finish || got.Verdict != Responded || got.Response.Outcome != o {
-			d.t.Fatalf("at %v: got %+v, want a response with outcome %d", d.now, got, o)
+		got := d.next()
+		if got.Step != Finish {
+			d.t.Fatalf("at %v: got %+v, want the step Finish", d.now, got)
+		}
+		if got.Verdict != Responded {
+			d.t.Fatalf("at %v: got verdict %d with reason %d, want Responded", d.now, got.Verdict, got.Reason)
+		}
+		if got.Response.Outcome != o {
+			d.t.Fatalf("at %v: got a response with outcome %d, want %d", d.now, got.Response.Outcome, o)
 		}
 	}
 }

@@ -17,9 +17,13 @@ func TestPartRoundTrip(t *testing.T) {
 	meta := replica.SnapshotMeta{Partition: 5, Epoch: 9, Lineage: 77, ID: 3, Applied: entry.Position{Sequence: 1 << 40, Epoch: 8}, EstimatedBytes: 1 << 33}
 	id := transferID{partition: 5, number: 3}
 	kind, got, body, err := decodePart(appendMeta(appendPartHeader(nil, partBegin, id), &meta))
-	if err != nil || kind != partBegin || got != id {
-		t.Fatalf("got part %d of %+v, %v, want part %d of %+v", kind, got, err, partBegin, id)
+	if err != nil {
+		t.Fatal(err)
 	}
+	if kind != partBegin || got != id {
+		t.Fatalf("got part %d of %+v, want part %d of %+v", kind, got, partBegin, id)
+	}
+
 	if m, err := decodeMeta(got, body); err != nil || m != meta {
 		t.Errorf("got %+v, %v, want %+v", m, err, meta)
 	}

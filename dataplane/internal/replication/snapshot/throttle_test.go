@@ -97,8 +97,14 @@ func TestEntriesAndSnapshotsShareThrottle(t *testing.T) {
 		run(10*time.Second, 0)
 		cancel()
 		<-done
-		if entries > before || snapshots < 9*second || entries+snapshots > 20*second+margin {
-			t.Errorf("20 s at %d bytes/s: got %d bytes of entries and %d of snapshots, want about half of each", second, entries, snapshots)
+		if entries > before {
+			t.Errorf("got %d more bytes of entries although none were asked for", entries-before)
+		}
+		if snapshots < 9*second {
+			t.Errorf("20 s at %d bytes/s: got %d bytes of snapshots, want at least %d", second, snapshots, 9*second)
+		}
+		if most := 20*second + margin; entries+snapshots > most {
+			t.Errorf("20 s at %d bytes/s: got %d bytes in all, want at most %d", second, entries+snapshots, most)
 		}
 	})
 }
@@ -135,8 +141,15 @@ func TestEntriesGoFirstAtAnyRate(t *testing.T) {
 				senders.Wait()
 
 				all := seconds * second
-				if got := int(snapshots.Load()); entries < all/2 || got < all/10 || entries+got > all+2*burstBytes(int64(second))+maxPiece {
-					t.Errorf("%d s at %d bytes/s: got %d bytes of entries and %d of snapshots, want at least a half and a tenth", seconds, second, entries, got)
+				snapshotBytes := int(snapshots.Load())
+				if entries < all/2 {
+					t.Errorf("got %d bytes of entries, want at least half of %d", entries, all)
+				}
+				if snapshotBytes < all/10 {
+					t.Errorf("got %d bytes of snapshots, want at least a tenth of %d", snapshotBytes, all)
+				}
+				if most := all + 2*burstBytes(int64(second)) + maxPiece; entries+snapshotBytes > most {
+					t.Errorf("got %d bytes in %d s, want at most %d", entries+snapshotBytes, seconds, most)
 				}
 			})
 		})

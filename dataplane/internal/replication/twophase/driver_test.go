@@ -178,8 +178,16 @@ func TestNextTryLearnsFromAbort(t *testing.T) {
 	d := begin(newTestNode(), transaction.Put)
 	const retried = "abort 0 1: done done; wait 0: voted; wait 1: voted; "
 	play(t, d, prepared+"decide 2: aborted; "+retried+"decide 2: epoch-5; "+retried+"decide 2")
-	if s := d.Round()[0].Part.Step; s.ID.Counter != 3 || s.Timeout != 2*LockTimeout || s.HomeEpoch != 5 {
-		t.Errorf("got %+v, want the third ID, twice the timeout, and epoch 5", s)
+
+	s := d.Round()[0].Part.Step
+	if s.ID.Counter != 3 {
+		t.Errorf("got an ID with counter %d, want 3", s.ID.Counter)
+	}
+	if s.Timeout != 2*LockTimeout {
+		t.Errorf("got timeout %v, want %v", s.Timeout, 2*LockTimeout)
+	}
+	if s.HomeEpoch != 5 {
+		t.Errorf("got home epoch %d, want 5", s.HomeEpoch)
 	}
 }
 
@@ -286,8 +294,14 @@ func TestRoundCopiesNoValue(t *testing.T) {
 	op := Begin(newTestNode(), 3, request).Round()[0]
 	first, second := op.Body(), op.Body()
 	keepsEncoding := &first[0] == &second[0]
-	if keepsEncoding || &op.Transaction.Then[0].Value[0] != &value[0] || op.BodySize() < len(value) {
-		t.Errorf("got a kept encoding %t and size %d, want only the request's %d bytes", keepsEncoding, op.BodySize(), len(value))
+	if keepsEncoding {
+		t.Error("Body returned the same memory twice, want the operation to keep no encoding")
+	}
+	if &op.Transaction.Then[0].Value[0] != &value[0] {
+		t.Error("the operation has a copy of the value, want the request's own")
+	}
+	if got := op.BodySize(); got < len(value) {
+		t.Errorf("got body size %d, want at least %d", got, len(value))
 	}
 }
 

@@ -54,8 +54,14 @@ func TestListRoundTrip(t *testing.T) {
 		b := AppendListRequest(nil, sent, partitions)
 		got, gotPartitions, err := DecodeListRequest(b)
 		clear(b) // the query must not share its memory
-		if err != nil || !reflect.DeepEqual(got, sent) || !reflect.DeepEqual(gotPartitions, partitions) {
-			t.Fatalf("got  %+v %v, %v\nwant %+v %v", got, gotPartitions, err, sent, partitions)
+		if err != nil {
+			t.Fatalf("DecodeListRequest: %v", err)
+		}
+		if !reflect.DeepEqual(got, sent) {
+			t.Fatalf("query:\ngot  %+v\nwant %+v", got, sent)
+		}
+		if !reflect.DeepEqual(gotPartitions, partitions) {
+			t.Fatalf("got partitions %v, want %v", gotPartitions, partitions)
 		}
 
 		page := listing.Page{Items: drawList(t, 4, drawItem), More: rapid.Bool().Draw(t, "more")}
@@ -73,8 +79,14 @@ func TestListRoundTrip(t *testing.T) {
 		})
 
 		gotPage, gotOthers, err := DecodePage(AppendPage(nil, &page, others))
-		if err != nil || !reflect.DeepEqual(gotPage, page) || !reflect.DeepEqual(gotOthers, others) {
-			t.Fatalf("got  %+v %v, %v\nwant %+v %v", gotPage, gotOthers, err, page, others)
+		if err != nil {
+			t.Fatalf("DecodePage: %v", err)
+		}
+		if !reflect.DeepEqual(gotPage, page) {
+			t.Fatalf("page:\ngot  %+v\nwant %+v", gotPage, page)
+		}
+		if !reflect.DeepEqual(gotOthers, others) {
+			t.Fatalf("got the other partitions %v, want %v", gotOthers, others)
 		}
 	})
 }

@@ -159,8 +159,14 @@ func TestConfigurationRoundTrip(t *testing.T) {
 		sent := drawConfiguration(t)
 		b := AppendConfiguration(nil, sent)
 		got, rest, err := DecodeConfiguration(append(b, "rest"...))
-		if err != nil || string(rest) != "rest" || !reflect.DeepEqual(got, sent) {
-			t.Fatalf("got  %+v, rest %q, error %v\nwant %+v, rest \"rest\"", got, rest, err, sent)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if string(rest) != "rest" {
+			t.Fatalf("got rest %q, want \"rest\"", rest)
+		}
+		if !reflect.DeepEqual(got, sent) {
+			t.Fatalf("got  %+v\nwant %+v", got, sent)
 		}
 	})
 }
@@ -171,13 +177,26 @@ func TestLocalFieldsAreNotEncoded(t *testing.T) {
 	if got, err := DecodeOperation(AppendOperation(nil, &op, time.Second), 0); err != nil || got.Tag != nil {
 		t.Errorf("operation: got %+v, %v, want no tag", got, err)
 	}
+
 	response := replica.Response{Outcome: replica.Found, Tag: "tag", Leased: true, LeaseUntil: 5}
-	if got, err := DecodeResponse(AppendResponse(nil, &response)); err != nil || got.Tag != nil || got.Leased || got.LeaseUntil != 0 {
-		t.Errorf("response: got %+v, %v, want no tag and no lease", got, err)
+	gotResponse, err := DecodeResponse(AppendResponse(nil, &response))
+	if err != nil {
+		t.Fatalf("response: %v", err)
 	}
+	if gotResponse.Tag != nil {
+		t.Errorf("response: got tag %v, want none", gotResponse.Tag)
+	}
+	if gotResponse.Leased || gotResponse.LeaseUntil != 0 {
+		t.Errorf("response: got Leased %t until %v, want no lease", gotResponse.Leased, gotResponse.LeaseUntil)
+	}
+
 	message := replica.Message{Kind: replica.Ack, Beacon: &replica.Beacon{}, Reply: &replica.BeaconReply{}}
-	if got, _, err := DecodeMessage(AppendMessage(nil, &message)); err != nil || got.Beacon != nil || got.Reply != nil {
-		t.Errorf("message: got %+v, %v, want no beacon and no reply", got, err)
+	gotMessage, _, err := DecodeMessage(AppendMessage(nil, &message))
+	if err != nil {
+		t.Fatalf("message: %v", err)
+	}
+	if gotMessage.Beacon != nil || gotMessage.Reply != nil {
+		t.Errorf("message: got beacon %+v and reply %+v, want neither", gotMessage.Beacon, gotMessage.Reply)
 	}
 }
 
