@@ -56,9 +56,14 @@ func TestIsolatedLeaderCommitsNothing(t *testing.T) {
 		result, replied := leader.proposeWeight(7)
 
 		w.after(raftLease+2*raftTick, func() {
-			if leader.isRaftLeader || !*replied || *result != nil {
-				t.Errorf("seed %d: after its lease: leads %v, proposal replied %v with %v, want a leader that has stepped down and an unknown outcome",
-					w.seed, leader.isRaftLeader, *replied, *result)
+			if leader.isRaftLeader {
+				t.Errorf("seed %d: the leader has not stepped down after its lease", w.seed)
+			}
+			if !*replied {
+				t.Errorf("seed %d: the proposal has no reply after the leader's lease", w.seed)
+			}
+			if *result != nil {
+				t.Errorf("seed %d: the proposal has the result %v, want an unknown outcome", w.seed, *result)
 			}
 		})
 
@@ -141,9 +146,14 @@ func TestStalledIsolatedLeaderKeepsOldMap(t *testing.T) {
 
 		w.after(3*time.Second, func() {
 			next := w.raft.leader()
-			if !leader.isLeading || next == leader || leader.weight() != 1 || next.weight() != 5 {
-				t.Errorf("seed %d: old leader: leads %v with weight %v, new leader: weight %v; want true, 1 and 5",
-					w.seed, leader.isLeading, leader.weight(), next.weight())
+			if !leader.isLeading || leader.weight() != 1 {
+				t.Errorf("seed %d: old leader: leads %v with weight %v, want true and 1",
+					w.seed, leader.isLeading, leader.weight())
+			}
+			if next == leader {
+				t.Errorf("seed %d: the majority has elected no new leader", w.seed)
+			} else if next.weight() != 5 {
+				t.Errorf("seed %d: weight %v at the new leader, want 5", w.seed, next.weight())
 			}
 		})
 
@@ -161,8 +171,14 @@ func TestStalledCoordinatorDisk(t *testing.T) {
 		others[0].stallDisk(2 * time.Second)
 		leader.proposeWeight(5)
 		w.after(time.Second, func() {
-			if leader.weight() != 5 || others[0].weight() != 1 || others[0].raftLeader != leader {
-				t.Errorf("seed %d: weight %v at the leader and %v at the stalled follower, want 5 and 1", w.seed, leader.weight(), others[0].weight())
+			if leader.weight() != 5 {
+				t.Errorf("seed %d: weight %v at the leader, want 5", w.seed, leader.weight())
+			}
+			if others[0].weight() != 1 {
+				t.Errorf("seed %d: weight %v at the stalled follower, want 1", w.seed, others[0].weight())
+			}
+			if others[0].raftLeader != leader {
+				t.Errorf("seed %d: the stalled follower no longer follows %s", w.seed, leader.name())
 			}
 		})
 

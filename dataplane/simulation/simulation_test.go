@@ -94,8 +94,17 @@ func TestSameSeedSameSchedule(t *testing.T) {
 		// This counter depends on real time.
 		a.Coverage[historiesUndecided] = 0
 		b.Coverage[historiesUndecided] = 0
-		if a.Hash != b.Hash || a.Coverage != b.Coverage || a.Failure != b.Failure {
-			t.Errorf("seed %d: the first run has hash %x and failure %q, the second %x and %q", seed+1, a.Hash, a.Failure, b.Hash, b.Failure)
+
+		if a.Hash != b.Hash {
+			t.Errorf("seed %d: the first run has hash %x, the second %x", seed+1, a.Hash, b.Hash)
+		}
+		if a.Failure != b.Failure {
+			t.Errorf("seed %d: the first run has failure %q, the second %q", seed+1, a.Failure, b.Failure)
+		}
+		for c, first := range a.Coverage {
+			if second := b.Coverage[c]; first != second {
+				t.Errorf("seed %d: the first run has %d %s, the second %d", seed+1, first, counterNames[c], second)
+			}
 		}
 	}
 }

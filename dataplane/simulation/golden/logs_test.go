@@ -74,9 +74,18 @@ func TestScriptsTakeEffect(t *testing.T) {
 	if got := run(acceptedLogsScript()).Switchpoints; len(got) != 2 {
 		t.Errorf("got the switchpoints %+v, want two", got)
 	}
-	if got, _ := run(resignationScript()).Partition(0); len(got.Replicas) > 0 || len(got.Unavailable) != 1 || !got.IsEligible("n1") {
-		t.Errorf("got %+v, want no replica in sync, and n1 eligible again", got)
+
+	resigned, _ := run(resignationScript()).Partition(0)
+	if len(resigned.Replicas) > 0 {
+		t.Errorf("got the replicas %v in sync, want none", resigned.Replicas)
 	}
+	if len(resigned.Unavailable) != 1 {
+		t.Errorf("got the unavailable replicas %v, want one", resigned.Unavailable)
+	}
+	if !resigned.IsEligible("n1") {
+		t.Errorf("got the eligible replicas %v, want n1 among them again", resigned.Eligible)
+	}
+
 	if got := run(continuousBackupScript()).Backups.Continuous; got.Turn != "n2" || got.WindowFrom != 40 {
 		t.Errorf("got %+v, want the window of the second chain", got)
 	}
@@ -113,8 +122,11 @@ func TestIssuersScriptTakesEffect(t *testing.T) {
 	if len(p.Issuers) != 1 || p.Issuers[0].Keys[0].ID != "second" {
 		t.Errorf("got the issuers %+v, want one with its second key", p.Issuers)
 	}
-	if len(p.Roles) != 1 || p.Roles[0].Limits.WrittenBytes != 2 || len(p.Revocations) != 1 {
-		t.Errorf("got %+v, want one role with limits, and one revocation", p)
+	if len(p.Roles) != 1 || p.Roles[0].Limits.WrittenBytes != 2 {
+		t.Errorf("got the roles %+v, want one with a limit of 2 written bytes", p.Roles)
+	}
+	if len(p.Revocations) != 1 {
+		t.Errorf("got the revocations %+v, want one", p.Revocations)
 	}
 }
 
