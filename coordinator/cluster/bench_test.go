@@ -183,8 +183,15 @@ func TestLookupsDoNotAllocate(t *testing.T) {
 		c.current.Store(c.partitions.viewOf(m, c.current.Load()))
 		id := partition.ID(0)
 		n := testing.AllocsPerRun(changed-1, func() {
-			if found, err := c.GetPartitionByID(id); err != nil || found.Epoch != m.Partitions[id].Epoch || !c.GetPrimary(found).Equal(&m.Nodes[id]) {
-				t.Errorf("%v: got %+v, %v, want the partition and its primary as in the newest map", id, found, err)
+			found, err := c.GetPartitionByID(id)
+			if err != nil {
+				t.Fatalf("%v: %v", id, err)
+			}
+			if want := m.Partitions[id].Epoch; found.Epoch != want {
+				t.Errorf("%v: got epoch %d, want %d as in the newest map", id, found.Epoch, want)
+			}
+			if got, want := c.GetPrimary(found), &m.Nodes[id]; !got.Equal(want) {
+				t.Errorf("%v: got primary %+v, want %+v as in the newest map", id, got, want)
 			}
 			id++
 		})

@@ -78,8 +78,14 @@ func TestJoinAndPlacement(t *testing.T) {
 		}
 
 		p, err := nodes[0].GetPartition("some key")
-		if err != nil || p.ID != p.Number.String() || p.Epoch != 1 {
-			t.Fatalf("GetPartition = %+v, %v, want epoch 1", p, err)
+		if err != nil {
+			t.Fatalf("GetPartition: %v", err)
+		}
+		if want := p.Number.String(); p.ID != want {
+			t.Fatalf("ID = %q, want %q", p.ID, want)
+		}
+		if p.Epoch != 1 {
+			t.Fatalf("Epoch = %d, want 1", p.Epoch)
 		}
 
 		primaries := 0
@@ -151,8 +157,15 @@ func TestFailedNodeIsRemovedAndRejoins(t *testing.T) {
 
 		m := nodes[0].Map()
 		for i := range m.Partitions {
-			if c := &m.Partitions[i]; c.Primary == "" || c.Primary == "n3" || len(c.Replicas) != 2 || !c.IsLearner("n3") {
-				t.Errorf("got %+v, want a primary, 2 replicas and n3 as a learner", c)
+			c := &m.Partitions[i]
+			if c.Primary == "" || c.Primary == "n3" {
+				t.Errorf("%v: got primary %q, want another node than n3", c.ID, c.Primary)
+			}
+			if len(c.Replicas) != 2 {
+				t.Errorf("%v: got replicas %v, want 2", c.ID, partition.NodeIDs(c.Replicas))
+			}
+			if !c.IsLearner("n3") {
+				t.Errorf("%v: got learners %v, want n3 among them", c.ID, partition.NodeIDs(c.Learners))
 			}
 		}
 		coordinatortest.Eventually(t, "n3 to be suspected", func() bool { return slices.Contains(nodes[0].Status().Suspected, "n3") })
@@ -246,8 +259,16 @@ func TestMapSurvivesCoordinatorOutage(t *testing.T) {
 		if health := nodes[0].Health(); health.IsHealthy() {
 			t.Errorf("no coordinator is reachable, but the cluster counts as healthy: %+v", health)
 		}
-		if p, err := nodes[0].GetPartition("key"); err != nil || nodes[0].GetPrimary(p) == nil || nodes[0].Map() != before {
-			t.Errorf("got %v and another map, want the last one", err)
+
+		p, err := nodes[0].GetPartition("key")
+		if err != nil {
+			t.Fatalf("GetPartition without coordinators: %v", err)
+		}
+		if nodes[0].GetPrimary(p) == nil {
+			t.Error("GetPrimary = nil, want the primary of the last map")
+		}
+		if got := nodes[0].Map(); got != before {
+			t.Errorf("got another map with version %d, want the last one with version %d", got.Version, before.Version)
 		}
 
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
@@ -371,8 +392,18 @@ func TestLookupsBeforePlacement(t *testing.T) {
 		if _, err := c.GetPartition("key"); !errors.Is(err, cluster.ErrNotPlaced) || !strings.Contains(err.Error(), "1 of 2") {
 			t.Errorf("got %v, want ErrNotPlaced with the number of nodes", err)
 		}
-		if c.GetPrimary(nil) != nil || c.IsPrimary(nil) || c.IsReplica(nil) || c.GetReplicas(nil) != nil {
-			t.Error("got results for a nil partition, want none")
+
+		if got := c.GetPrimary(nil); got != nil {
+			t.Errorf("GetPrimary(nil) = %+v, want nil", got)
+		}
+		if c.IsPrimary(nil) {
+			t.Error("IsPrimary(nil) = true, want false")
+		}
+		if c.IsReplica(nil) {
+			t.Error("IsReplica(nil) = true, want false")
+		}
+		if got := c.GetReplicas(nil); got != nil {
+			t.Errorf("GetReplicas(nil) = %#v, want nil", got)
 		}
 	})
 }

@@ -126,9 +126,14 @@ func TestCopyRestartsWithNewPrimary(t *testing.T) {
 		})
 
 		second := <-calls
-		if second.CopyFrom.ID == first.CopyFrom.ID || second.Sequence <= first.Sequence || second.Epoch <= first.Epoch {
-			t.Errorf("got copy %d from %s, then %d from %s, want a higher one from the new primary",
-				first.Sequence, first.CopyFrom.ID, second.Sequence, second.CopyFrom.ID)
+		if second.CopyFrom.ID == first.CopyFrom.ID {
+			t.Errorf("got both copies from %s, want the second from the new primary", first.CopyFrom.ID)
+		}
+		if second.Sequence <= first.Sequence {
+			t.Errorf("got sequence %d after %d, want a higher one", second.Sequence, first.Sequence)
+		}
+		if second.Epoch <= first.Epoch {
+			t.Errorf("got epoch %d after %d, want a higher one", second.Epoch, first.Epoch)
 		}
 		if later, err := nodes[0].GetPartitionByID(p.Number); err != nil || slices.Contains(names(nodes[0].GetReplicas(later)), "n3") {
 			t.Errorf("n3 is in sync without a copy, or %v", err)

@@ -99,8 +99,17 @@ func TestSecondProcessWithSameIDFencesFirst(t *testing.T) {
 
 				coordinatortest.Eventually(t, "the rejection of the first process", func() bool { _, last := rejections.result(); return last != nil })
 				events, last := rejections.result()
-				if events != "fenced rejected" || last.Temporary || last.Removed || last.Reason == "" {
-					t.Errorf("got calls %q and %+v, want fenced before rejected", events, last)
+				if want := "fenced rejected"; events != want {
+					t.Errorf("got calls %q, want %q", events, want)
+				}
+				if last.Temporary {
+					t.Errorf("got the temporary rejection %q, want a final one", last.Reason)
+				}
+				if last.Removed {
+					t.Errorf("got Removed in the rejection %q, want the node to stay in the cluster", last.Reason)
+				}
+				if last.Reason == "" {
+					t.Error("the rejection has no reason")
 				}
 
 				for name, err := range map[string]error{
@@ -235,8 +244,14 @@ func TestJoinWaitsForUsedAddress(t *testing.T) {
 				return false
 			}
 		})
-		if !err.Temporary || errors.Is(err, cluster.ErrFenced) || !strings.Contains(err.Error(), "n1:7071") {
-			t.Errorf("got %v, want a temporary rejection with the address", err)
+		if !err.Temporary {
+			t.Errorf("got the final rejection %q, want a temporary one", err)
+		}
+		if errors.Is(err, cluster.ErrFenced) {
+			t.Errorf("got %v, want it not to match ErrFenced", err)
+		}
+		if !strings.Contains(err.Error(), "n1:7071") {
+			t.Errorf("got %v, want the address n1:7071 in it", err)
 		}
 
 		select {

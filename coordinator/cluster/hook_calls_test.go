@@ -65,8 +65,14 @@ func TestHooksMayCallEveryMethod(t *testing.T) {
 
 				closing, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 				defer cancel()
-				if err := client.Close(closing); err != nil || began.Load() == 0 || began.Load() != ended.Load() {
-					t.Errorf("got %v after %d hooks, and %d of them ended", err, began.Load(), ended.Load())
+				if err := client.Close(closing); err != nil {
+					t.Errorf("Close: %v", err)
+				}
+				if began.Load() == 0 {
+					t.Error("no hook was called")
+				}
+				if got, want := ended.Load(), began.Load(); got != want {
+					t.Errorf("%d hooks have ended, want all %d that began", got, want)
 				}
 			})
 		})

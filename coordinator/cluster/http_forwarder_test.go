@@ -112,9 +112,11 @@ func TestHTTPForwarder(t *testing.T) {
 			for _, s := range []*httptest.Server{first, second} {
 				response, body := post(t, s.URL+"/"+key+"?q=1", "")
 				want := fmt.Sprintf("%s /%s?q=1 body", id, key)
-				if response.StatusCode != http.StatusAccepted || body != want ||
-					response.Header.Get(cluster.ReceiverHeader) != "" {
-					t.Errorf("got %d %q %v, want %q", response.StatusCode, body, response.Header, want)
+				if response.StatusCode != http.StatusAccepted || body != want {
+					t.Errorf("got %d %q, want 202 %q", response.StatusCode, body, want)
+				}
+				if got := response.Header.Get(cluster.ReceiverHeader); got != "" {
+					t.Errorf("got the header %s: %s from %s, want none", cluster.ReceiverHeader, got, id)
 				}
 			}
 		}
@@ -145,16 +147,24 @@ func TestHTTPForwarder(t *testing.T) {
 				stop = listenAt(t, addr, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(test.status) })).Close
 			}
 
-			got := ""
-			isRight := false
-			for try := 0; try < 2 && !isRight; try++ { // the first request may take the connection that the last process is closing
+			try := func() error {
 				response, body := post(t, first.URL+"/"+keys["n2"], "")
-				got = fmt.Sprintf("%d %q", response.StatusCode, body)
-				isRight = response.StatusCode == test.want && strings.Contains(body, test.message) &&
-					(test.want == http.StatusServiceUnavailable) == (response.Header.Get("Retry-After") != "")
+				if response.StatusCode != test.want || !strings.Contains(body, test.message) {
+					return fmt.Errorf("got %d %q, want %d with %q", response.StatusCode, body, test.want, test.message)
+				}
+				wantRetryAfter := test.want == http.StatusServiceUnavailable
+				if got := response.Header.Get("Retry-After"); (got != "") != wantRetryAfter {
+					return fmt.Errorf("got Retry-After %q, want the header: %t", got, wantRetryAfter)
+				}
+				return nil
 			}
-			if !isRight {
-				t.Errorf("%s at the address of n2: got %s, want %d with %q", test.name, got, test.want, test.message)
+
+			err := try()
+			if err != nil { // the first request may take the connection that the last process is closing
+				err = try()
+			}
+			if err != nil {
+				t.Errorf("%s at the address of n2: %v", test.name, err)
 			}
 			stop()
 		}
@@ -188,9 +198,14 @@ func TestHTTPForwarderRetriesRequests(t *testing.T) {
 			t.Errorf("large request: got %d with %d bytes, want the whole response or 503", response.StatusCode, len(body))
 		}
 		response, body = post(t, other.URL+"/key", "")
-		if id, _, _ := strings.Cut(body, " "); response.StatusCode != http.StatusAccepted ||
-			!strings.HasSuffix(body, " /key body") || id == string(primary.Primary) {
-			t.Errorf("got %d %q, want a response of the next primary, not %s", response.StatusCode, body, primary.Primary)
+		if response.StatusCode != http.StatusAccepted {
+			t.Errorf("got %d %q, want 202", response.StatusCode, body)
+		}
+		if want := " /key body"; !strings.HasSuffix(body, want) {
+			t.Errorf("got the body %q, want it to end with %q", body, want)
+		}
+		if id, _, _ := strings.Cut(body, " "); id == string(primary.Primary) {
+			t.Errorf("got a response of %s, want one of the next primary", id)
 		}
 	})
 }
@@ -341,8 +356,11 @@ func TestHTTPForwarderHandlesErrors(t *testing.T) {
 			f := cluster.HTTPForwarder{
 				Client: client, Service: "kv", RetryTimeout: time.Millisecond, Key: func(*http.Request) string { return "key" },
 				Handler: func(_ http.ResponseWriter, r *http.Request, p *cluster.Partition) error {
-					if body, err := io.ReadAll(r.Body); err != nil || string(body) != "body" || !client.IsPrimary(p) {
-						t.Errorf("got %q, %v for %s, want the body", body, err, p.ID)
+					if body, err := io.ReadAll(r.Body); err != nil || string(body) != "body" {
+						t.Errorf("the handler read %q, %v, want %q", body, err, "body")
+					}
+					if !client.IsPrimary(p) {
+						t.Errorf("the handler got %s, of which the node is not the primary", p.ID)
 					}
 					return test.err
 				},

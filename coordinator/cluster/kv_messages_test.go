@@ -18,9 +18,16 @@ func FuzzKVMessages(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		got, err := decodeRequest(encodeMessage(&want))
-		if err != nil || got.Change.Key != want.Change.Key || !bytes.Equal(got.Change.Value, want.Change.Value) {
-			t.Errorf("got %+v, %v, want %+v", got, err, want)
+		if err != nil {
+			t.Fatalf("decode %+v again: %v", want, err)
+		}
+		if got.Change.Key != want.Change.Key {
+			t.Errorf("got key %q, want %q", got.Change.Key, want.Change.Key)
+		}
+		if !bytes.Equal(got.Change.Value, want.Change.Value) {
+			t.Errorf("got value %q, want %q", got.Change.Value, want.Change.Value)
 		}
 	})
 }

@@ -303,11 +303,20 @@ func TestKVUnsafeRecoveryAfterAllRestartEmpty(t *testing.T) {
 		for _, s := range all {
 			w.start(s.NodeID(), newTestStorage())
 		}
+
 		err := w.any().Put(t.Context(), "k", []byte("new"))
-		if text := fmt.Sprint(err); !errors.Is(err, cluster.ErrNotPrimary) || strings.Contains(text, cluster.ErrNotPrimary.Error()) ||
-			!strings.Contains(text, "restarted without") || !strings.Contains(text, "--allow-data-loss") {
-			t.Errorf("got %v, want ErrNotPrimary with the cause and the cure in place of its text", err)
+		if !errors.Is(err, cluster.ErrNotPrimary) {
+			t.Fatalf("got %v, want ErrNotPrimary", err)
 		}
+		if strings.Contains(err.Error(), cluster.ErrNotPrimary.Error()) {
+			t.Errorf("got %v, want the cause and the cure in place of the text of ErrNotPrimary", err)
+		}
+		for _, want := range []string{"restarted without", "--allow-data-loss"} {
+			if !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q in it", err, want)
+			}
+		}
+
 		w.post("/v1/unsafe-recover", `{"partition": 0, "confirm": true}`)
 		w.put(w.any(), "k", "new")
 	})

@@ -160,11 +160,16 @@ func TestDrainedNodeHandsOver(t *testing.T) {
 			copyNothing(c)
 		}
 		coordinatortest.Eventually(t, "n4 to get its share", func() bool { return len(nodes[0].GetPartitionsForNode("n4")) == 6 })
+
 		adminRequest(t, g, "/v1/nodes/n1/drain")
 		coordinatortest.Eventually(t, "n1 to be empty", func() bool { return len(nodes[1].GetPartitionsForNode("n1")) == 0 })
 		for i := range nodes[1].Map().Partitions {
-			if p := &nodes[1].Map().Partitions[i]; p.Primary == "" || p.Primary == "n1" || len(p.Replicas) != 3 {
-				t.Errorf("got %+v, want 3 replicas and another primary than n1", p)
+			p := &nodes[1].Map().Partitions[i]
+			if p.Primary == "" || p.Primary == "n1" {
+				t.Errorf("%v: got primary %q, want another node than n1", p.ID, p.Primary)
+			}
+			if len(p.Replicas) != 3 {
+				t.Errorf("%v: got replicas %v, want 3", p.ID, partition.NodeIDs(p.Replicas))
 			}
 		}
 	})

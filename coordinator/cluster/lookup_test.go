@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -47,16 +48,34 @@ func TestPartitionIsSnapshotOfOneMap(t *testing.T) {
 		})
 
 		after := old.GetReplicas(p)
-		if len(after) != 2 || after[0].ID != before[0].ID || after[1].ID != before[1].ID {
-			t.Errorf("got replicas %v of epoch %d after a change, want %v", names(after), p.Epoch, names(before))
+		if len(after) != 2 {
+			t.Fatalf("old lookup: got replicas %v, want 2", names(after))
 		}
-		if !old.IsPrimary(p) || old.IsReplica(p) || old.GetPrimary(p).ID != old.NodeID() {
-			t.Errorf("%s is not the primary of the partition as looked up in epoch %d", old.NodeID(), p.Epoch)
+		if !slices.Equal(names(after), names(before)) {
+			t.Errorf("old lookup: got replicas %v, want %v", names(after), names(before))
+		}
+		if !old.IsPrimary(p) {
+			t.Error("old lookup: IsPrimary = false, want true")
+		}
+		if old.IsReplica(p) {
+			t.Error("old lookup: IsReplica = true, want false")
+		}
+		if got := old.GetPrimary(p).ID; got != old.NodeID() {
+			t.Errorf("old lookup: GetPrimary = %s, want %s", got, old.NodeID())
 		}
 
 		now, err := old.GetPartitionByID(p.Number)
-		if err != nil || old.IsPrimary(now) || !old.IsReplica(now) || old.GetPrimary(now).ID != successor {
-			t.Errorf("got %+v, %v in epoch %d, want %s as the primary", now, err, p.Epoch+1, successor)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if old.IsPrimary(now) {
+			t.Error("new lookup: IsPrimary = true, want false")
+		}
+		if !old.IsReplica(now) {
+			t.Error("new lookup: IsReplica = false, want true")
+		}
+		if got := old.GetPrimary(now).ID; got != successor {
+			t.Errorf("new lookup: GetPrimary = %s, want %s", got, successor)
 		}
 	})
 }

@@ -49,8 +49,14 @@ func TestOwnerIsPrimaryAndAlone(t *testing.T) {
 		others := othersOf(nodes, primary)
 
 		first := own(t.Context(), t, primary, 0)
-		if first.Context().Err() != nil || first.Token() == 0 || first.Partition() != 0 {
-			t.Errorf("got %+v, want a valid ownership", first)
+		if first.Context().Err() != nil {
+			t.Errorf("the new ownership has ended: %v", context.Cause(first.Context()))
+		}
+		if first.Token() == 0 {
+			t.Error("got token 0, want a higher one")
+		}
+		if got := first.Partition(); got != 0 {
+			t.Errorf("got an ownership of %v, want partition-0", got)
 		}
 
 		short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)

@@ -46,8 +46,14 @@ func TestPartitionChangeWithoutSource(t *testing.T) {
 				calls := 0
 				c.OnPartitionChange(func(id string, from, to *Node) {
 					calls++
-					if id != "partition-0" || from != nil || to.ID != "n1" {
-						t.Errorf("got %s from %v to %v", id, from, to)
+					if id != "partition-0" {
+						t.Errorf("got a call for %s, want partition-0", id)
+					}
+					if from != nil {
+						t.Errorf("got the source %s, want none", from.ID)
+					}
+					if to.ID != "n1" {
+						t.Errorf("got the target %s, want n1", to.ID)
 					}
 				})
 

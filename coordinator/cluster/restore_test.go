@@ -109,8 +109,14 @@ func TestRestoreFromBackup(t *testing.T) {
 		late.OnRejected = func(*cluster.RejectedError) { cancel() }
 		_, err := cluster.Join(soon, late)
 		var waits *cluster.RejectedError
-		if !errors.As(err, &waits) || !waits.Temporary || !strings.Contains(waits.Reason, "recover map") {
-			t.Errorf("Join with a frozen map: got %v, want a temporary rejection that names recover map", err)
+		if !errors.As(err, &waits) {
+			t.Fatalf("Join with a frozen map: got %v, want a RejectedError", err)
+		}
+		if !waits.Temporary {
+			t.Errorf("Join with a frozen map: got the final rejection %q, want a temporary one", waits.Reason)
+		}
+		if want := "recover map"; !strings.Contains(waits.Reason, want) {
+			t.Errorf("Join with a frozen map: got the reason %q, want %q in it", waits.Reason, want)
 		}
 
 		joined := make(chan error, 1)
@@ -131,8 +137,14 @@ func TestRestoreFromBackup(t *testing.T) {
 		}
 
 		preview, _ := recoverMap(t, g, "{}")
-		if preview.Done || !slices.Equal(preview.FrozenPartitions, []partition.ID{0}) || preview.Partitions[0].Adopted != 7 {
-			t.Errorf("got preview %+v, want partition 0 frozen with epoch 7 adopted", preview)
+		if preview.Done {
+			t.Error("preview: Done = true, want false")
+		}
+		if want := []partition.ID{0}; !slices.Equal(preview.FrozenPartitions, want) {
+			t.Fatalf("preview: got frozen partitions %v, want %v", preview.FrozenPartitions, want)
+		}
+		if got := preview.Partitions[0].Adopted; got != 7 {
+			t.Errorf("preview: got adopted epoch %d, want 7", got)
 		}
 
 		if _, status := recoverMap(t, g, `{"reports_revision": 1, "confirm": true}`); status != http.StatusConflict {
@@ -140,8 +152,14 @@ func TestRestoreFromBackup(t *testing.T) {
 		}
 
 		done, status := recoverMap(t, g, `{"confirm": true}`)
-		if status != http.StatusOK || !done.Done || done.Version <= version {
-			t.Fatalf("recovery: got %d, %+v, want 200 and a version above %d", status, done, version)
+		if status != http.StatusOK {
+			t.Fatalf("recovery: got %d, %+v, want 200", status, done)
+		}
+		if !done.Done {
+			t.Fatal("recovery: Done = false, want true")
+		}
+		if done.Version <= version {
+			t.Fatalf("recovery: got version %d, want one above %d", done.Version, version)
 		}
 		if err := <-joined; err != nil {
 			t.Errorf("the waiting Join returned %v, want nil", err)

@@ -24,9 +24,17 @@ func TestRoute(t *testing.T) {
 
 		for _, sender := range nodes {
 			route, err := sender.Protocol().Route(t.Context(), "key", "")
-			if err != nil || route.Node.ID != p.Configuration.Primary ||
-				route.Local != (sender.NodeID() == route.Node.ID) || route.Partition.Number != p.Number {
-				t.Fatalf("%s: got %+v, %v, want primary %s", sender.NodeID(), route, err, p.Configuration.Primary)
+			if err != nil {
+				t.Fatalf("%s: %v", sender.NodeID(), err)
+			}
+			if want := p.Configuration.Primary; route.Node.ID != want {
+				t.Fatalf("%s: got a route to %s, want the primary %s", sender.NodeID(), route.Node.ID, want)
+			}
+			if want := sender.NodeID() == route.Node.ID; route.Local != want {
+				t.Fatalf("%s: Local = %t, want %t", sender.NodeID(), route.Local, want)
+			}
+			if route.Partition.Number != p.Number {
+				t.Fatalf("%s: got a route for %v, want %v", sender.NodeID(), route.Partition.Number, p.Number)
 			}
 
 			restarted := *route.Node

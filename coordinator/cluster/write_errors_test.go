@@ -98,8 +98,14 @@ func TestWriteErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			err := test.do(t, newPrimary(t))
-			if err == nil || (test.want != nil && !errors.Is(err, test.want)) || errors.Is(err, ErrOutcomeUnknown) == test.not {
-				t.Errorf("got %v, want %v and ErrOutcomeUnknown %t", err, test.want, !test.not)
+			if err == nil {
+				t.Fatal("the write succeeded, want an error")
+			}
+			if test.want != nil && !errors.Is(err, test.want) {
+				t.Errorf("got %v, want %v", err, test.want)
+			}
+			if got, want := errors.Is(err, ErrOutcomeUnknown), !test.not; got != want {
+				t.Errorf("errors.Is(%q, ErrOutcomeUnknown) = %t, want %t", err, got, want)
 			}
 		})
 	}
@@ -120,8 +126,14 @@ func TestRejectedWriteIsRetried(t *testing.T) {
 				}
 				return nil
 			})
-			if err != nil || len(sequences) != 3 || !slices.IsSorted(sequences) || sequences[0] == sequences[2] {
-				t.Errorf("%s: got %v and sequences %v, want success with the third one", name, err, sequences)
+			if err != nil {
+				t.Errorf("%s: got %v, want success", name, err)
+			}
+			if len(sequences) != 3 {
+				t.Fatalf("%s: got %d attempts, want 3", name, len(sequences))
+			}
+			if !slices.IsSorted(sequences) || sequences[0] == sequences[2] {
+				t.Errorf("%s: got sequences %v, want rising ones", name, sequences)
 			}
 		}
 

@@ -36,9 +36,22 @@ func writeJobs(t *testing.T, text string) string {
 func TestReadJobs(t *testing.T) {
 	t.Parallel()
 	jobs, err := readJobs(writeJobs(t, "report 10s http://a/report\n\ncleanup 1h http://a/cleanup"))
-	if err != nil || len(jobs) != 2 || jobs[1].name != "cleanup" || jobs[1].every != time.Hour || jobs[1].url != "http://a/cleanup" {
-		t.Errorf("got %v, %v", jobs, err)
+	if err != nil {
+		t.Fatal(err)
 	}
+	if len(jobs) != 2 {
+		t.Fatalf("got %d jobs, want 2", len(jobs))
+	}
+	if got, want := jobs[1].name, "cleanup"; got != want {
+		t.Errorf("got name %q, want %q", got, want)
+	}
+	if got, want := jobs[1].every, time.Hour; got != want {
+		t.Errorf("got interval %v, want %v", got, want)
+	}
+	if got, want := jobs[1].url, "http://a/cleanup"; got != want {
+		t.Errorf("got URL %q, want %q", got, want)
+	}
+
 	for _, text := range []string{"report", "report 10s", "report ten http://a", "report 0s http://a", "a 1s http://a\nb -1s http://a"} {
 		if jobs, err := readJobs(writeJobs(t, text)); err == nil {
 			t.Errorf("%q: got %v, want an error", text, jobs)
