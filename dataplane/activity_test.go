@@ -42,9 +42,22 @@ func TestRestartKeepsTraffic(t *testing.T) {
 		c.stop("n1")
 		c.start("n1")
 		<-time.After(status.TrafficStep)
+
 		after := c.report("n1").Traffic
-		if after.Run != before.Run || len(after.Steps) != 2 || after.Steps[0] != before.Steps[0] || after.Steps[1].Writes != 3 || after.Next != before.Next+1 {
-			t.Errorf("got %+v, want %+v and a step with 3 writes", after, before)
+		if after.Run != before.Run {
+			t.Errorf("got run %v, want %v as before the restart", after.Run, before.Run)
+		}
+		if want := before.Next + 1; after.Next != want {
+			t.Errorf("got next step %d, want %d", after.Next, want)
+		}
+		if len(after.Steps) != 2 {
+			t.Fatalf("got steps %+v, want 2", after.Steps)
+		}
+		if after.Steps[0] != before.Steps[0] {
+			t.Errorf("got first step %+v, want %+v as before the restart", after.Steps[0], before.Steps[0])
+		}
+		if got := after.Steps[1].Writes; got != 3 {
+			t.Errorf("got %v writes in the second step, want 3", got)
 		}
 
 		c.stop("n1")

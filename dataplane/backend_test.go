@@ -40,8 +40,12 @@ func TestRequestIDsMatchModel(t *testing.T) {
 					want = open[0]
 				}
 				id, lowest := r.OpenRequest()
-				if lowest != want || id.Origin != 7 || id.Incarnation != 3 || id.IncarnationID != 33 || id.Counter != r.newest {
-					t.Fatalf("seed %d: got %+v with lowest open number %d, want %d", seed, id, lowest, want)
+				if lowest != want {
+					t.Fatalf("seed %d: got lowest open number %d, want %d", seed, lowest, want)
+				}
+				wantID := entry.RequestID{Origin: 7, Incarnation: 3, IncarnationID: 33, Counter: r.newest}
+				if id != wantID {
+					t.Fatalf("seed %d: got ID %+v, want %+v", seed, id, wantID)
 				}
 				open = append(open, id.Counter)
 				continue
@@ -135,9 +139,12 @@ func TestConditionFailsAfterBrokenConnection(t *testing.T) {
 					}
 					body, err := io.ReadAll(response.Body)
 					response.Body.Close()
-					if err != nil || response.StatusCode != test.status || !strings.Contains(string(body), test.want) {
-						t.Errorf("a write from %s to %s is lost: got %d %.200s, %v, want %d with %s",
-							lost[0], lost[1], response.StatusCode, body, err, test.status, test.want)
+					if err != nil {
+						t.Fatalf("a write from %s to %s is lost: read the response: %v", lost[0], lost[1], err)
+					}
+					if response.StatusCode != test.status || !strings.Contains(string(body), test.want) {
+						t.Errorf("a write from %s to %s is lost: got %d %.200s, want %d with %s",
+							lost[0], lost[1], response.StatusCode, body, test.status, test.want)
 					}
 				}
 			})
@@ -179,8 +186,11 @@ func TestCountAndPagesOfSomePartitions(t *testing.T) {
 			}
 			want := slices.DeleteFunc(all, func(key string) bool { return !strings.HasPrefix(key, prefix) })
 			slices.Sort(want)
-			if err != nil || page.More || !slices.Equal(got, want) {
+			if err != nil || !slices.Equal(got, want) {
 				t.Errorf("keys %q of %v at %s: got %q, %v, want %q", prefix, ids, at, got, err, want)
+			}
+			if page.More {
+				t.Errorf("keys %q of %v at %s: got More, want a single page", prefix, ids, at)
 			}
 		}
 

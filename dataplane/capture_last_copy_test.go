@@ -78,8 +78,14 @@ func TestPartialCaptureSkipsUnavailablePartitions(t *testing.T) {
 
 				began := time.Now()
 				got, err := capture.Run(t.Context(), c.captureCall("n1"), capture.Options{IsPartial: true}, func(capture.Piece) error { fail(); return nil })
-				if err != nil || !slices.Equal(got.Skipped, want) || time.Since(began) > 40*time.Second {
-					t.Errorf("got %+v and %v after %v, want %v skipped", got, err, time.Since(began), want)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if !slices.Equal(got.Skipped, want) {
+					t.Errorf("got skipped partitions %v, want %v", got.Skipped, want)
+				}
+				if took := time.Since(began); took > 40*time.Second {
+					t.Errorf("the capture took %v, want at most 40s", took)
 				}
 			})
 		})

@@ -225,8 +225,14 @@ func TestCaptureHasOnePointInTime(t *testing.T) {
 					all = append(all, n)
 				}
 				slices.Sort(all)
-				if len(values) != numbers+fillers || all[numbers-1]-all[0] != numbers-1 || int64(all[0]) <= before {
-					t.Errorf("got %d keys and the numbers %v, want %d keys and consecutive numbers above %d", len(values), all, numbers+fillers, before)
+				if len(values) != numbers+fillers {
+					t.Errorf("got %d keys, want %d", len(values), numbers+fillers)
+				}
+				if all[numbers-1]-all[0] != numbers-1 {
+					t.Errorf("got the numbers %v, want consecutive ones", all)
+				}
+				if int64(all[0]) <= before {
+					t.Errorf("got the numbers %v, want all above %d", all, before)
 				}
 			})
 		})
@@ -253,8 +259,14 @@ func TestCaptureSkipsUnchangedPartitions(t *testing.T) {
 				c.do("n1", http.MethodDelete, fmt.Sprint("key-", late), nil)
 			}
 		})
-		if values, _ := second.contents(t); len(values) != 18 || second.begun != 1 || slices.Index(second.Continues, false) != int(changed) {
-			t.Errorf("got %d keys, %d copies and continues %v, want 18 keys and a copy of %s", len(values), second.begun, second.Continues, changed)
+		if values, _ := second.contents(t); len(values) != 18 {
+			t.Errorf("got %d keys, want 18", len(values))
+		}
+		if second.begun != 1 {
+			t.Errorf("got %d copies, want 1", second.begun)
+		}
+		if slices.Index(second.Continues, false) != int(changed) {
+			t.Errorf("got continues %v, want the first false for %s", second.Continues, changed)
 		}
 
 		second.Points[changed].Hash++
@@ -273,8 +285,14 @@ func TestCaptureHasTimeLeftAndResults(t *testing.T) {
 			request, _ := http.NewRequest(http.MethodPut, "http://"+c.node("n1").HTTPAddr()+"/v1/kv/"+key+"?ttl=1h", strings.NewReader("v"))
 			request.Header = http.Header{"Idempotency-Key": {key}, "Content-Type": {"text/plain"}}
 			response, err := c.client.Do(request)
-			if err != nil || response.Body.Close() != nil || response.StatusCode/100 != 2 {
-				t.Fatalf("put %s: got %v and %v, want 2xx", key, response, err)
+			if err != nil {
+				t.Fatalf("put %s: %v", key, err)
+			}
+			if err := response.Body.Close(); err != nil {
+				t.Fatalf("put %s: close the response: %v", key, err)
+			}
+			if response.StatusCode/100 != 2 {
+				t.Fatalf("put %s: got %d, want 2xx", key, response.StatusCode)
 			}
 		}
 
@@ -351,8 +369,15 @@ func TestCaptureLaysTransactionOverSnapshot(t *testing.T) {
 			response, err := c.client.Post("http://"+c.node("n1").HTTPAddr()+"/v1/txn", "application/json", strings.NewReader(`{"then":[
 				{"op":"delete","key":"{t}deleted"},{"op":"put","key":"{t}new","value":"v","ttl":"2h","content_type":"text/plain"},
 				{"op":"increment","key":"{t}sum","delta":2},{"op":"touch","key":"{t}touched","ttl":"1h"}]}`))
-			if err != nil || response.Body.Close() != nil || response.StatusCode != http.StatusOK {
-				t.Errorf("got %v and %v, want 200", response, err)
+			if err != nil {
+				t.Errorf("transaction: %v", err)
+				return
+			}
+			if err := response.Body.Close(); err != nil {
+				t.Errorf("transaction: close the response: %v", err)
+			}
+			if response.StatusCode != http.StatusOK {
+				t.Errorf("transaction: got %d, want 200", response.StatusCode)
 			}
 		})
 

@@ -69,8 +69,15 @@ func TestBackupCompletesCommittedTransaction(t *testing.T) {
 
 		want := func(m *backup.Manifest, keys int64, isDamaged bool, inDoubt ...string) {
 			t.Helper()
-			if got, named, err := r.Verify(t.Context(), m); got.Keys != keys || !slices.Equal(named, inDoubt) || (err != nil) != isDamaged {
-				t.Errorf("got %d keys, %q in doubt, and %v; want %d and %q", got.Keys, named, err, keys, inDoubt)
+			got, named, err := r.Verify(t.Context(), m)
+			if (err != nil) != isDamaged {
+				t.Errorf("got the error %v, want one: %t", err, isDamaged)
+			}
+			if got.Keys != keys {
+				t.Errorf("got %d keys, want %d", got.Keys, keys)
+			}
+			if !slices.Equal(named, inDoubt) {
+				t.Errorf("got %q in doubt, want %q", named, inDoubt)
 			}
 		}
 

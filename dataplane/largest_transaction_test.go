@@ -74,13 +74,21 @@ func (s *largestScene) wantTouched(at partition.NodeID, keys []string) {
 	for _, key := range keys {
 		read.Then = append(read.Then, transaction.Op{Action: transaction.Get, Key: []byte(key)})
 	}
+
 	result, err := transaction.DecodeResult(s.call(at, transactOperation(read))[0].Response.Value)
 	if err != nil || len(result.Operations) != len(keys) {
 		s.t.Fatalf("got %v, want %d values", err, len(keys))
 	}
 	for i, o := range result.Operations {
-		if o.Value == nil || string(o.Value.Data) != s.value || o.Value.ExpiresIn == 0 {
-			s.t.Fatalf("key %d lacks its value or its TTL", i)
+		if o.Value == nil {
+			s.t.Fatalf("key %d has no value", i)
+		}
+		if string(o.Value.Data) != s.value {
+			s.t.Fatalf("key %d: got %.20q (%d bytes), want %.20q (%d bytes)",
+				i, o.Value.Data, len(o.Value.Data), s.value, len(s.value))
+		}
+		if o.Value.ExpiresIn == 0 {
+			s.t.Fatalf("key %d has no TTL, want that of the transaction", i)
 		}
 	}
 }

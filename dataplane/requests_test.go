@@ -114,10 +114,21 @@ func TestEveryNodeReturnsFormatAndTTL(t *testing.T) {
 			}
 
 			v, err := user.Get(t.Context(), "page")
+			if err != nil {
+				t.Fatalf("get at %s: %v", at, err)
+			}
+			if string(v.Data) != "packed" {
+				t.Errorf("get at %s: got %q, want %q", at, v.Data, "packed")
+			}
+			if v.ContentType != "text/html" {
+				t.Errorf("get at %s: got content type %q, want text/html", at, v.ContentType)
+			}
+			if v.ContentEncoding != "gzip" {
+				t.Errorf("get at %s: got content encoding %q, want gzip", at, v.ContentEncoding)
+			}
 			limit := max(time.Minute, time.Duration(i)*time.Hour)
-			if err != nil || string(v.Data) != "packed" || v.ContentType != "text/html" || v.ContentEncoding != "gzip" ||
-				v.ExpiresIn > limit || v.ExpiresIn < limit-30*time.Second {
-				t.Errorf("get at %s: got %+v, %v; want the value with its format, for about %v", at, v, err, limit)
+			if v.ExpiresIn > limit || v.ExpiresIn < limit-30*time.Second {
+				t.Errorf("get at %s: got %v left, want %v or up to 30s less", at, v.ExpiresIn, limit)
 			}
 
 			if _, err := user.Touch(t.Context(), "absent", time.Hour); !errors.Is(err, client.ErrNotFound) {
@@ -168,8 +179,10 @@ func TestEveryNodeListsAllKeys(t *testing.T) {
 					t.Errorf("%s at %s: got %d keys: %.200q, want %d", what, at, len(got), got, len(want))
 				}
 			}
-			if got := list("dir-1/", client.After("dir-1/120")); len(got) != 79 || got[0] != "dir-1/121" || got[78] != "dir-1/199" {
-				t.Errorf("a prefix and a start at %s: got %q", at, got)
+			if got := list("dir-1/", client.After("dir-1/120")); len(got) != 79 {
+				t.Errorf("a prefix and a start at %s: got %d keys: %q, want 79", at, len(got), got)
+			} else if got[0] != "dir-1/121" || got[78] != "dir-1/199" {
+				t.Errorf("a prefix and a start at %s: got %s to %s, want dir-1/121 to dir-1/199", at, got[0], got[78])
 			}
 			if got := list("", client.Delimiter("/")); !slices.Equal(got, []string{"dir-0/", "dir-1/", "dir-2/"}) {
 				t.Errorf("common prefixes at %s: got %q", at, got)

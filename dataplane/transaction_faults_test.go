@@ -240,8 +240,18 @@ func TestOldLocksNameTheirHomeAndSurviveFullDisk(t *testing.T) {
 		}
 		(<-s.begin(t.Context(), "?timeout=1s")).want(t, 503, "partition-2 had no primary")
 
-		if old := s.report("n1").Stats.OldLocks; len(old) != 1 || old[0].Partition != 0 || old[0].Home != 2 || old[0].LockedKeys != 1 {
-			t.Errorf("got %+v, want a key of partition-0 that waits for partition-2", old)
+		old := s.report("n1").Stats.OldLocks
+		if len(old) != 1 {
+			t.Fatalf("got old locks %+v, want one", old)
+		}
+		if old[0].Partition != 0 {
+			t.Errorf("got an old lock in %v, want partition-0", old[0].Partition)
+		}
+		if old[0].Home != 2 {
+			t.Errorf("got the home %v, want partition-2", old[0].Home)
+		}
+		if old[0].LockedKeys != 1 {
+			t.Errorf("got %d locked keys, want 1", old[0].LockedKeys)
 		}
 		if s.metric("n1", "holdfast_transaction_locks") != 1 || s.metric("n1", "holdfast_transaction_oldest_lock_seconds") < 5 {
 			t.Error("the gauges lack the old lock")

@@ -132,8 +132,18 @@ func TestTransactionAcrossPartitions(t *testing.T) {
 		}
 		c.postTxn(t.Context(), "n1", "", thenEach(keys[1:], opIncrement), "Idempotency-Key", "once").want(t, 422, "Idempotency-Key")
 
-		if r := c.mustTxn("n1", swap); r.Succeeded || r.FailedCheck != 0 || r.Current != r.Results[0] || r.Results[3].Value != "2" {
-			t.Errorf("got %+v, want the else branch", r)
+		r := c.mustTxn("n1", swap)
+		if r.Succeeded {
+			t.Error("the swap succeeded with old ETags, want the else branch")
+		}
+		if r.FailedCheck != 0 {
+			t.Errorf("got failed check %d, want 0", r.FailedCheck)
+		}
+		if r.Current != r.Results[0] {
+			t.Errorf("got current %+v, want %+v as the else branch read it", r.Current, r.Results[0])
+		}
+		if got := r.Results[3].Value; got != "2" {
+			t.Errorf("the else branch read %q from the last key, want 2", got)
 		}
 
 		c.do("n1", http.MethodPut, "text", []byte("x"))

@@ -143,9 +143,13 @@ func TestEveryNodeWatchesAllKeys(t *testing.T) {
 			resumed := startWatch(t, c.node(id), watchers[3].cursor)
 			resumed.awaitKeys(60, 70)
 			resumed.mu.Lock()
-			if resumed.resyncs != 0 || resumed.changes["key-60"] != 1 || resumed.changes["key-0"] != 0 {
-				t.Errorf("resumed at %s: got %d resyncs, %d changes of key-60, %d of key-0; want 0, 1, 0",
-					id, resumed.resyncs, resumed.changes["key-60"], resumed.changes["key-0"])
+			if resumed.resyncs != 0 {
+				t.Errorf("resumed at %s: got %d resyncs, want 0", id, resumed.resyncs)
+			}
+			for key, want := range map[string]int{"key-60": 1, "key-0": 0} {
+				if got := resumed.changes[key]; got != want {
+					t.Errorf("resumed at %s: got %d changes of %s, want %d", id, got, key, want)
+				}
 			}
 			resumed.mu.Unlock()
 

@@ -113,8 +113,11 @@ func TestRestoredPolicyKeepsWhatExists(t *testing.T) {
 	}
 
 	tokens := must(demo.admin.Tokens(ctx)).Tokens
-	if len(tokens) != 1 || tokens[0].ID != "valid" || tokens[0].ExpiresAt == access.Never {
-		t.Errorf("got tokens %v, want only the valid one, with an expiry", tokens)
+	if len(tokens) != 1 || tokens[0].ID != "valid" {
+		t.Fatalf("got tokens %v, want only the valid one", tokens)
+	}
+	if tokens[0].ExpiresAt == access.Never {
+		t.Error("the restored token never expires, want an expiry")
 	}
 
 	revoked := must(demo.admin.Revocations(ctx)).Revoked

@@ -71,8 +71,14 @@ func TestFirstResponseSkipsServersThatDoNotRespond(t *testing.T) {
 					asked++
 					return c.servers[asked-1](ctx)
 				})
-				if !errors.Is(err, c.want) || asked != c.asked || errors.Is(err, ErrUnavailable) != c.unavailable {
-					t.Errorf("got %v after %d servers; want %v after %d", err, asked, c.want, c.asked)
+				if !errors.Is(err, c.want) {
+					t.Errorf("got %v, want %v", err, c.want)
+				}
+				if got := errors.Is(err, ErrUnavailable); got != c.unavailable {
+					t.Errorf("errors.Is(%v, ErrUnavailable) = %t, want %t", err, got, c.unavailable)
+				}
+				if asked != c.asked {
+					t.Errorf("asked %d servers, want %d", asked, c.asked)
 				}
 			})
 		})

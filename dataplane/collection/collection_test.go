@@ -140,8 +140,14 @@ func FuzzDecode(f *testing.F) {
 			encoded := mustEncode(t, c)
 			got, isValid := decodeSlowly(typ, encoded)
 			hasData := slices.ContainsFunc(got, func(it item) bool { return it.name == string(data) || it.value == string(data) })
-			if !isValid || !hasData || !slices.Equal(got, itemsOf(c)) {
-				t.Fatalf("%v %q became %q", typ, data, encoded)
+			if !isValid {
+				t.Fatalf("%v %q became %q, which is invalid", typ, data, encoded)
+			}
+			if !hasData {
+				t.Fatalf("%v %q became %q, which lacks the new item", typ, data, encoded)
+			}
+			if want := itemsOf(c); !slices.Equal(got, want) {
+				t.Fatalf("%v %q became %q: got the items %v, want %v", typ, data, encoded, got, want)
 			}
 		}
 	})

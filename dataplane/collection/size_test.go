@@ -31,8 +31,15 @@ func TestMaxSizeFollowsChanges(t *testing.T) {
 			}
 
 			data, err := c.Encode(MaxBytes)
-			if got := c.MaxSize(); err != nil || got < len(data) || (typ != SortedSet && got != len(data)) {
-				t.Fatalf("got %d, %v for the %d bytes of %s", got, err, len(data), data)
+			if err != nil {
+				t.Fatalf("%v, step %d: %v", typ, step, err)
+			}
+			got := c.MaxSize()
+			if got < len(data) {
+				t.Fatalf("MaxSize = %d, want at least the %d bytes of %s", got, len(data), data)
+			}
+			if typ != SortedSet && got != len(data) {
+				t.Fatalf("MaxSize = %d, want exactly the %d bytes of %s", got, len(data), data)
 			}
 
 			if step%10 == 0 {

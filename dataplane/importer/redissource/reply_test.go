@@ -92,8 +92,13 @@ var malformedReplies = map[string]string{
 func TestMalformedRepliesAreErrors(t *testing.T) {
 	t.Parallel()
 	for name, replies := range validReplies {
-		if keys, err := importFrom(replies); err != nil || len(keys) != 1 || keys[0].Err != nil {
-			t.Errorf("valid %s: got %+v, %v; want one key", name, keys, err)
+		switch keys, err := importFrom(replies); {
+		case err != nil:
+			t.Errorf("valid %s: %v", name, err)
+		case len(keys) != 1:
+			t.Errorf("valid %s: got %+v; want one key", name, keys)
+		case keys[0].Err != nil:
+			t.Errorf("valid %s: got a key with the error %v; want none", name, keys[0].Err)
 		}
 	}
 	for name, replies := range malformedReplies {
