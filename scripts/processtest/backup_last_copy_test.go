@@ -53,12 +53,15 @@ func TestLastCopyIsSaved(t *testing.T) {
 		runBackup(t, nil, 0, "missing_partitions", "list", dir, "--json")
 		runBackup(t, nil, 6, "a is partial", "verify", dir)
 		saved := export(t, last, 6, "--partial")
+		if saved == 0 || saved == keys {
+			t.Errorf("got %d exported keys of %d, want some but not all", saved, keys)
+		}
 
 		c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})
 		runBackup(t, c.Nodes, 3, "add --partial", "restore", dir, "a")
 		runBackup(t, c.Nodes, 0, "Restored", "restore", dir, "a", "--partial")
-		if got := export(t, c.Nodes, 0); got != saved || saved == 0 || saved == keys {
-			t.Errorf("got %d restored and %d exported keys, want the same part of %d", got, saved, keys)
+		if got := export(t, c.Nodes, 0); got != saved {
+			t.Errorf("got %d restored keys, want the %d exported ones", got, saved)
 		}
 	})
 }

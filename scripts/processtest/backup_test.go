@@ -60,8 +60,15 @@ func checkFilled(t *testing.T, c *cluster.Cluster, prefix string, count int) {
 	t.Helper()
 	i := 0
 	for item, err := range newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...).List(t.Context(), prefix, client.WithValues()) {
-		if err != nil || "data/"+strings.TrimPrefix(item.Key, prefix) != backupKey(i) || !bytes.Equal(item.Value, backupValue(i)) {
-			t.Fatalf("key %d: got %q with %d bytes, %v", i, item.Key, len(item.Value), err)
+		if err != nil {
+			t.Fatalf("key %d: %v", i, err)
+		}
+		if got := "data/" + strings.TrimPrefix(item.Key, prefix); got != backupKey(i) {
+			t.Fatalf("key %d: got %q, want %q with %q in place of data/", i, item.Key, backupKey(i), prefix)
+		}
+		if want := backupValue(i); !bytes.Equal(item.Value, want) {
+			t.Fatalf("%s: got %d bytes %.20q, want %d bytes %.20q",
+				item.Key, len(item.Value), item.Value, len(want), want)
 		}
 		i++
 	}
@@ -161,10 +168,17 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	must(t, c.RunRedis(t.Context(), n, collectionReads))
 
 	h := mustDo(t, n, 200, "GET", "/v1/kv/page", "").Header
-	if left, _ := strconv.ParseFloat(h.Get("Holdfast-Expires-In"), 64); left <= 0 || left >= 3600 ||
-		h.Get("Content-Type") != "text/html" || h.Get("Content-Encoding") != "br" {
-		t.Errorf("the restored page has %v", h)
+	expiresIn := h.Get("Holdfast-Expires-In")
+	if left, _ := strconv.ParseFloat(expiresIn, 64); left <= 0 || left >= 3600 {
+		t.Errorf("the restored page has Holdfast-Expires-In %q, want between 0 and 3600", expiresIn)
 	}
+	if got := h.Get("Content-Type"); got != "text/html" {
+		t.Errorf("the restored page has Content-Type %q, want text/html", got)
+	}
+	if got := h.Get("Content-Encoding"); got != "br" {
+		t.Errorf("the restored page has Content-Encoding %q, want br", got)
+	}
+
 	mustDo(t, n, 412, "PUT", "/v1/kv/page", "", "If-Match", etag)
 	mustDo(t, n, 200, "GET", "/v1/kv/%FF%00", "")
 	if e := firstEvent(t, c, cursor); e.Kind != client.EventResync {

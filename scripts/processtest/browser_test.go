@@ -141,12 +141,20 @@ func TestWebPagesCannotReachCluster(t *testing.T) {
 		t.Errorf("the node got %d requests by the name %s, want at least 2", s.forwarded, rebound)
 	}
 
+	// The cluster has obeyed none of the page's commands.
 	var compaction struct{ Number int }
 	var nodes mapjson.Nodes
 	must(t, node.Get(t.Context(), "/v1/compact", &compaction), c.Get(t.Context(), "/v1/nodes", &nodes))
-	if n := nodes.Nodes[0]; compaction.Number != 0 || n.Weight != 1 || n.Membership != partition.Active {
-		t.Errorf("got compaction %d and %+v, want that no command was obeyed", compaction.Number, n)
+	if compaction.Number != 0 {
+		t.Errorf("got compaction %d, want none", compaction.Number)
 	}
+	if got := nodes.Nodes[0].Weight; got != 1 {
+		t.Errorf("the node has the weight %v, want 1", got)
+	}
+	if got := nodes.Nodes[0].Membership; got != partition.Active {
+		t.Errorf("the node has the membership %v, want active", got)
+	}
+
 	for _, key := range targets {
 		if r, err := node.Do(t.Context(), http.MethodGet, "/v1/kv/"+key, ""); err != nil || r.Body != "safe" {
 			t.Errorf("%s: got %+v, %v, want that it has not changed", key, r, err)

@@ -72,14 +72,27 @@ func TestKeysAndValuesAreStoredByteForByte(t *testing.T) {
 			"If-Range":            `"0badcafe-1"`,
 			"If-Unmodified-Since": "Mon, 30 Nov 2026 00:00:00 GMT",
 		} {
-			if r, err := n.Do(t.Context(), http.MethodPut, "/v1/kv/whole", "whole", name, value); err != nil ||
-				r.Status/100 != 4 || r.Header.Get("Holdfast-Node") != n.Name {
-				t.Errorf("PUT with %s at %s: got %+v, %v, want a rejection", name, n.Name, r, err)
+			r, err := n.Do(t.Context(), http.MethodPut, "/v1/kv/whole", "whole", name, value)
+			if err != nil {
+				t.Fatalf("PUT with %s at %s: %v", name, n.Name, err)
+			}
+			if r.Status/100 != 4 {
+				t.Errorf("PUT with %s at %s: got %d %s, want 4xx", name, n.Name, r.Status, r.Body)
+			}
+			if got := r.Header.Get("Holdfast-Node"); got != n.Name {
+				t.Errorf("PUT with %s: got Holdfast-Node %q, want %s", name, got, n.Name)
 			}
 		}
-		if r, err := n.Do(t.Context(), http.MethodGet, "/v1/kv/whole", "", "Range", "bytes=4-8"); err != nil ||
-			r.Status != http.StatusOK || r.Body != "the whole value" {
-			t.Errorf("GET with Range at %s: got %+v, %v, want the whole value", n.Name, r, err)
+
+		r, err := n.Do(t.Context(), http.MethodGet, "/v1/kv/whole", "", "Range", "bytes=4-8")
+		if err != nil {
+			t.Fatalf("GET with Range at %s: %v", n.Name, err)
+		}
+		if r.Status != http.StatusOK {
+			t.Errorf("GET with Range at %s: got status %d, want 200", n.Name, r.Status)
+		}
+		if r.Body != "the whole value" {
+			t.Errorf("GET with Range at %s: got %q, want the whole value", n.Name, r.Body)
 		}
 	}
 }
@@ -159,11 +172,25 @@ func TestClientIgnoresPagesOfProxies(t *testing.T) {
 		key := fmt.Sprintf("page-%d", status)
 		half := newProxy(10*time.Second, func(n int64) int { return int(n%2) * status })
 		w, err := half.Put(t.Context(), key, []byte("v"), client.IfAbsent())
-		if err != nil || !w.Created || w.Info.Attempts != 2 {
-			t.Fatalf("page %d, put: got %+v, %v, want a creation after 2 attempts", status, w, err)
+		if err != nil {
+			t.Fatalf("page %d, put: %v", status, err)
 		}
-		if v, err := half.Get(t.Context(), key); err != nil || string(v.Data) != "v" || v.ETag != w.ETag {
-			t.Errorf("page %d, get: got %+v, %v, want v", status, v, err)
+		if !w.Created {
+			t.Errorf("page %d, put: got a replacement, want a creation", status)
+		}
+		if w.Info.Attempts != 2 {
+			t.Fatalf("page %d, put: got %d attempts, want 2", status, w.Info.Attempts)
+		}
+
+		v, err := half.Get(t.Context(), key)
+		if err != nil {
+			t.Fatalf("page %d, get: %v", status, err)
+		}
+		if string(v.Data) != "v" {
+			t.Errorf("page %d, get: got the value %q, want v", status, v.Data)
+		}
+		if v.ETag != w.ETag {
+			t.Errorf("page %d, get: got the ETag %s, want %s", status, v.ETag, w.ETag)
 		}
 
 		none := newProxy(3*time.Second, func(int64) int { return status })
@@ -171,8 +198,16 @@ func TestClientIgnoresPagesOfProxies(t *testing.T) {
 			if _, err := none.Delete(t.Context(), key); !errors.Is(err, client.ErrOutcomeUnknown) {
 				t.Errorf("page %d, delete without a response: got %v, want %v", status, err, client.ErrOutcomeUnknown)
 			}
-			if v, err := none.Get(t.Context(), key); v != nil || errors.Is(err, client.ErrNotFound) || !errors.Is(err, client.ErrUnavailable) {
-				t.Errorf("page %d, get without a response: got %+v, %v, want %v", status, v, err, client.ErrUnavailable)
+
+			v, err := none.Get(t.Context(), key)
+			if v != nil {
+				t.Errorf("page %d, get without a response: got the value %+v, want none", status, v)
+			}
+			if errors.Is(err, client.ErrNotFound) {
+				t.Errorf("page %d, get without a response: got %v, which must not match ErrNotFound", status, err)
+			}
+			if !errors.Is(err, client.ErrUnavailable) {
+				t.Errorf("page %d, get without a response: got %v, want %v", status, err, client.ErrUnavailable)
 			}
 		})
 	}
@@ -297,15 +332,28 @@ func sendMalformedRequests(t *testing.T, address string) {
 		must(t, err)
 		response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		must(t, err)
+		if response.StatusCode != c.status {
+			t.Errorf("%.60q: got status %d, want %d", c.request, response.StatusCode, c.status)
+		}
+		if got := response.Header.Get("Content-Type"); got != "application/problem+json" {
+			t.Errorf("%.60q: got Content-Type %q, want application/problem+json", c.request, got)
+		}
 
 		var problem struct {
 			Code, Detail string
 			Status       int
 		}
-		err = json.NewDecoder(response.Body).Decode(&problem)
-		if err != nil || response.StatusCode != c.status || problem.Code != c.code || problem.Status != c.status || problem.Detail == "" ||
-			response.Header.Get("Content-Type") != "application/problem+json" {
-			t.Errorf("%.60q: got %d %+v, %v, want %d %s", c.request, response.StatusCode, problem, err, c.status, c.code)
+		if err := json.NewDecoder(response.Body).Decode(&problem); err != nil {
+			t.Errorf("%.60q: the body is not a problem in JSON: %v", c.request, err)
+		}
+		if problem.Code != c.code {
+			t.Errorf("%.60q: got the code %q, want %q", c.request, problem.Code, c.code)
+		}
+		if problem.Status != c.status {
+			t.Errorf("%.60q: got status %d in the body, want %d", c.request, problem.Status, c.status)
+		}
+		if problem.Detail == "" {
+			t.Errorf("%.60q: got no detail, want one", c.request)
 		}
 		conn.Close()
 	}

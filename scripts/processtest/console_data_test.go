@@ -200,8 +200,12 @@ func TestConsoleKeepsBytes(t *testing.T) {
 	p.do(chromedp.KeyEvent(" "))
 	p.click("button", "Save")
 	p.waitForText(".report", "Saved")
-	if v := d.want("order", "{ "+order[1:]); v.ContentType != "application/json" || v.ExpiresIn <= 0 || v.ExpiresIn >= before.ExpiresIn {
-		t.Errorf("got type %q and %v left, want JSON and less than %v", v.ContentType, v.ExpiresIn, before.ExpiresIn)
+	edited := d.want("order", "{ "+order[1:])
+	if edited.ContentType != "application/json" {
+		t.Errorf("the edited value has the type %q, want application/json", edited.ContentType)
+	}
+	if edited.ExpiresIn <= 0 || edited.ExpiresIn >= before.ExpiresIn {
+		t.Errorf("the edited value expires in %v, want between 0 and %v", edited.ExpiresIn, before.ExpiresIn)
 	}
 
 	for _, step := range [][2]string{{"none", "never"}, {"48h", "in 2 days"}, {"30h", "in 1 day"}} {
@@ -238,10 +242,18 @@ func TestConsoleKeepsBytes(t *testing.T) {
 	p.replaceWith("not compressed")
 	p.waitForText("dialog", "this file is not compressed")
 	p.click("dialog button", "Cancel")
+
 	p.replaceWith(gzipped(t, "new"))
 	p.waitForText(".report", "Replaced")
-	if v := d.want("zipped", gzipped(t, "new")); v.ContentType != "text/plain" || v.ContentEncoding != "gzip" || v.ExpiresIn <= 0 {
-		t.Errorf("got %+v, want the old type, encoding and expiry", v)
+	replaced := d.want("zipped", gzipped(t, "new"))
+	if replaced.ContentType != "text/plain" {
+		t.Errorf("the replaced value has the type %q, want text/plain", replaced.ContentType)
+	}
+	if replaced.ContentEncoding != "gzip" {
+		t.Errorf("the replaced value has the encoding %q, want gzip", replaced.ContentEncoding)
+	}
+	if replaced.ExpiresIn <= 0 {
+		t.Errorf("the replaced value expires in %v, want that it keeps its TTL", replaced.ExpiresIn)
 	}
 
 	p.openKey("page.html")

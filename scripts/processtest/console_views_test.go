@@ -84,11 +84,19 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	done(p, "Drain", "holdfast drain n4")
 	p.waitForText("aside h2", "draining")
 	p.waitForText("h2", "planned, paused")
+
 	var moves mapjson.Moves
 	must(t, c.Coordinators[0].Get(t.Context(), "/v1/moves", &moves))
-	if !moves.Rebalance.Paused || moves.Rebalance.Throttle != 512<<10 || len(moves.Moves) > 0 {
-		t.Errorf("got %+v, want a pause, a throttle of 512 KiB/s, and no move", moves)
+	if !moves.Rebalance.Paused {
+		t.Error("rebalancing is not paused, want a pause")
 	}
+	if got := moves.Rebalance.Throttle; got != 512<<10 {
+		t.Errorf("got a throttle of %d bytes per second, want %d", got, 512<<10)
+	}
+	if len(moves.Moves) > 0 {
+		t.Errorf("got the moves %+v, want none during the pause", moves.Moves)
+	}
+
 	done(p, "Resume", "holdfast moves resume")
 
 	// The same move shows two numbers between 0 and 100 %.

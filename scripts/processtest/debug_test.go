@@ -47,8 +47,14 @@ func checkRelay(c *accessCluster, token, audit string) {
 
 	for m, path := range map[*processes.Member]string{node: "/v1/new-lineage", coordinator: "/v1/txn"} {
 		r, err := m.Do(t.Context(), http.MethodPost, path, "")
-		if err != nil || r.Status != http.StatusUnauthorized || !strings.Contains(r.Body, "token-required") {
-			t.Errorf("%s at %s with a certificate: got %v, %v, want token-required", path, m.Name, r, err)
+		if err != nil {
+			t.Fatalf("%s at %s with a certificate: %v", path, m.Name, err)
+		}
+		if r.Status != http.StatusUnauthorized {
+			t.Errorf("%s at %s with a certificate: got status %d, want 401", path, m.Name, r.Status)
+		}
+		if !strings.Contains(r.Body, "token-required") {
+			t.Errorf("%s at %s with a certificate: got %s, want token-required", path, m.Name, r.Body)
 		}
 	}
 

@@ -43,8 +43,14 @@ func startEmbedded(t *testing.T, config coordinator.Config) *coordinator.Coordin
 // wantHang checks that a call has ended with its context, and says that the directory stays in use.
 func wantHang(t *testing.T, call string, err error) {
 	t.Helper()
-	if !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "while waiting for") || !strings.Contains(err.Error(), "stays in use") {
-		t.Errorf("%s: got error %v, want that the disk hangs and the directory stays in use", call, err)
+	if !errors.Is(err, context.Canceled) {
+		t.Errorf("%s: got error %v, want %v", call, err, context.Canceled)
+		return
+	}
+	for _, want := range []string{"while waiting for", "stays in use"} {
+		if !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got error %v, want %q in it", call, err, want)
+		}
 	}
 }
 

@@ -90,8 +90,14 @@ func (i *incident) waitForReports(nodes ...*cluster.Member) {
 	}
 
 	i.finding = s.Findings[slices.IndexFunc(s.Findings, i.matches)]
-	if i.finding.Title == "" || i.finding.ToDo == "" || i.finding.Runbook == "" {
-		i.t.Error("the finding needs a title, a to-do and a runbook")
+	if i.finding.Title == "" {
+		i.t.Errorf("the finding %s needs a title", i.code)
+	}
+	if i.finding.ToDo == "" {
+		i.t.Errorf("the finding %s needs a to-do", i.code)
+	}
+	if i.finding.Runbook == "" {
+		i.t.Errorf("the finding %s needs a runbook", i.code)
 	}
 	for _, n := range nodes {
 		if !slices.Contains(i.finding.Nodes, partition.NodeID(n.Name)) {

@@ -146,14 +146,19 @@ func checkMemoryLimitIsRejected(t *testing.T, limitMiB int64, flags ...string) {
 	}
 	must(t, err)
 	t.Cleanup(func() { must(t, cgroup.Close()) })
+
 	binary, err := cluster.Binary()
 	must(t, err)
 	command := append(cgroup.Command(), binary,
 		"node", "--id", "n1", "--data-dir", t.TempDir(), "--http-addr", "127.0.0.1:0", "--peer-addr", "127.0.0.1:0", "--coordinators", "127.0.0.1:1")
 	command = append(command, flags...)
 	out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput()
+
 	var exit *exec.ExitError
-	if !errors.As(err, &exit) || exit.ExitCode() != 2 || !strings.Contains(string(out), fmt.Sprintf("memory limit of %d MiB", limitMiB)) {
-		t.Errorf("got %v, want exit code 2 and the limit: %s", err, out)
+	if !errors.As(err, &exit) || exit.ExitCode() != 2 {
+		t.Errorf("limit of %d MiB: got %v, want exit code 2: %s", limitMiB, err, out)
+	}
+	if want := fmt.Sprintf("memory limit of %d MiB", limitMiB); !strings.Contains(string(out), want) {
+		t.Errorf("got the output %q, want %q in it", out, want)
 	}
 }

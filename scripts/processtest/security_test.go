@@ -75,8 +75,14 @@ func TestRotationUnderLoad(t *testing.T) {
 							t.Errorf("put %d: got %+v, %v, want a success at the first attempt", n, w, err)
 							return
 						}
-						if v, err := user.Get(t.Context(), key); err != nil || string(v.Data) != value || v.Info.Attempts != 1 {
-							t.Errorf("get %d: got %+v, %v, want %s at the first attempt", n, v, err, value)
+
+						v, err := user.Get(t.Context(), key)
+						if err != nil || string(v.Data) != value {
+							t.Errorf("get %d: got %+v, %v, want the value %s", n, v, err, value)
+							return
+						}
+						if v.Info.Attempts != 1 {
+							t.Errorf("get %d: got %d attempts, want 1", n, v.Info.Attempts)
 							return
 						}
 					}

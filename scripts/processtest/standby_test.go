@@ -116,9 +116,15 @@ func awaitCluster(t *testing.T, m *cluster.Member, what string, holds func(*mapj
 
 		before := written
 		metrics, err := m.Metrics(t.Context())
+		if err != nil {
+			t.Fatalf("the metrics of %s: %v", m.Name, errors.Join(err, unmet))
+		}
 		written = metrics.Sum("holdfast_storage_wal_written_bytes_total")
-		if err != nil || written-before < minProgress || written > 5*backupSize {
-			t.Fatalf("%s has written %.0f bytes: %v", m.Name, written, errors.Join(unmet, err))
+		if progress := written - before; progress < minProgress {
+			t.Fatalf("%s has written %.0f bytes in a minute, want at least %d: %v", m.Name, progress, minProgress, unmet)
+		}
+		if limit := 5 * backupSize; written > limit {
+			t.Fatalf("%s has written %.0f bytes in total, want at most %.0f: %v", m.Name, written, limit, unmet)
 		}
 	}
 }

@@ -195,9 +195,15 @@ func TestBatchWithoutSomePrimaries(t *testing.T) {
 	existing := slices.Index(isLost, false)
 	results, err := newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...).Batch(t.Context(),
 		[]client.Op{client.PutOp("large", make([]byte, 8<<20+1)), client.PutOp(fmt.Sprintf("batch-%d", existing), nil)})
+	if len(results) != 2 {
+		t.Fatalf("a batch with a value that is too large: got %d results and error %v, want 2", len(results), err)
+	}
 	var tooLarge *client.Error
-	if len(results) != 2 || !errors.As(results[0].Err, &tooLarge) || tooLarge.Status != 413 || results[1].Err != nil {
-		t.Fatalf("a batch with a value that is too large: got %+v, %v, want 413 for that value only", results, err)
+	if !errors.As(results[0].Err, &tooLarge) || tooLarge.Status != 413 {
+		t.Fatalf("the value that is too large: got error %v, want 413", results[0].Err)
+	}
+	if results[1].Err != nil {
+		t.Fatalf("the other value of that batch: got error %v, want none", results[1].Err)
 	}
 
 	must(t, c.Member(lost).Kill())
@@ -220,8 +226,17 @@ func TestBatchWithoutSomePrimaries(t *testing.T) {
 		client.GetOp(fmt.Sprintf("batch-%d", existing)),
 		client.GetOp(fmt.Sprintf("batch-%d", slices.Index(isLost, true))),
 	})
-	if !errors.As(err, &failed) || len(read) != 2 || read[0].Value == nil || !errors.Is(read[1].Err, client.ErrUnavailable) {
-		t.Errorf("reads: got %+v, %v, want only the first value", read, err)
+	if !errors.As(err, &failed) {
+		t.Errorf("reads: got error %v, want a BatchError", err)
+	}
+	if len(read) != 2 {
+		t.Fatalf("reads: got %d results, want 2", len(read))
+	}
+	if read[0].Value == nil {
+		t.Errorf("the read with a primary: got no value and error %v, want a value", read[0].Err)
+	}
+	if !errors.Is(read[1].Err, client.ErrUnavailable) {
+		t.Errorf("the read without a primary: got error %v, want %v", read[1].Err, client.ErrUnavailable)
 	}
 
 	file := filepath.Join(t.TempDir(), "lines.ndjson")
@@ -272,16 +287,31 @@ func TestChangeOfTTLKeepsValue(t *testing.T) {
 			must(t, c.Start())
 		}
 
-		first, err := user.Touch(t.Context(), "k", time.Duration(i+1)*time.Minute, client.IdempotencyKey(fmt.Sprint(i)))
+		ttl := time.Duration(i+1) * time.Minute
+		first, err := user.Touch(t.Context(), "k", ttl, client.IdempotencyKey(fmt.Sprint(i)))
 		must(t, err)
-		retried, err := user.Touch(t.Context(), "k", time.Duration(i+1)*time.Minute, client.IdempotencyKey(fmt.Sprint(i)))
+		retried, err := user.Touch(t.Context(), "k", ttl, client.IdempotencyKey(fmt.Sprint(i)))
 		must(t, err)
+		if retried.ETag != first.ETag {
+			t.Fatalf("change %d: the retry got the ETag %s, want %s", i, retried.ETag, first.ETag)
+		}
+
 		v, err := user.Get(t.Context(), "k")
 		must(t, err)
-		if !bytes.Equal(v.Data, value) || v.ContentType != "text/x" || v.ContentEncoding != "gzip" || v.ETag != first.ETag || retried.ETag != first.ETag ||
-			v.ExpiresIn <= time.Duration(i)*time.Minute || v.ExpiresIn > time.Duration(i+1)*time.Minute {
-			t.Fatalf("change %d: got %d bytes, type %s, encoding %s, ETags %s, %s and %s, %v left",
-				i, len(v.Data), v.ContentType, v.ContentEncoding, first.ETag, retried.ETag, v.ETag, v.ExpiresIn)
+		if !bytes.Equal(v.Data, value) {
+			t.Fatalf("change %d: got another value of %d bytes, want the original %d bytes", i, len(v.Data), len(value))
+		}
+		if v.ContentType != "text/x" {
+			t.Fatalf("change %d: got the type %q, want text/x", i, v.ContentType)
+		}
+		if v.ContentEncoding != "gzip" {
+			t.Fatalf("change %d: got the encoding %q, want gzip", i, v.ContentEncoding)
+		}
+		if v.ETag != first.ETag {
+			t.Fatalf("change %d: the read got the ETag %s, want %s", i, v.ETag, first.ETag)
+		}
+		if v.ExpiresIn <= ttl-time.Minute || v.ExpiresIn > ttl {
+			t.Fatalf("change %d: got %v left, want between %v and %v", i, v.ExpiresIn, ttl-time.Minute, ttl)
 		}
 	}
 }
