@@ -46,8 +46,14 @@ func TestEachDamageChangesTheDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, err := readImage(dir)
-		if err != nil || !maps.EqualFunc(got, files, bytes.Equal) || maps.EqualFunc(got, intact, bytes.Equal) {
-			t.Errorf("%s: the directory lacks the damage: %v", name, err)
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		if !maps.EqualFunc(got, files, bytes.Equal) {
+			t.Errorf("%s: the directory differs from the damaged image, want the same files", name)
+		}
+		if maps.EqualFunc(got, intact, bytes.Equal) {
+			t.Errorf("%s: the directory equals the intact image, want the damage", name)
 		}
 	}
 

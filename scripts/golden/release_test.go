@@ -106,8 +106,14 @@ func TestReleaseContinuesWhereItStopped(t *testing.T) {
 
 	page, err := run(`git show v0.11.0:docs/internals/releases.md |
 		sed "s/$(git rev-parse --short=12 HEAD~1)/last/; s/$(git rev-parse --short=12 HEAD~2)/earlier/; s/ [0-9.]* |$//"`)
+	if err != nil {
+		t.Fatalf("reading the page: %v\n%s", err, page)
+	}
+	if want := "before\n"; !strings.HasPrefix(page, want) {
+		t.Errorf("got the page\n%s\nwant it to begin with %q", page, want)
+	}
 	const rows = "|---|\n| prerelease | chart | earlier |\n| prerelease | install | last |\n| nightly | unit | last |\n| nightly | chaos | last |\n\n"
-	if err != nil || !strings.HasPrefix(page, "before\n") || !strings.HasSuffix(page, rows+"<!-- /stages -->\nafter\n") {
-		t.Errorf("got %v and the page\n%s\nwant the rows\n%s", err, page, rows)
+	if want := rows + "<!-- /stages -->\nafter\n"; !strings.HasSuffix(page, want) {
+		t.Errorf("got the page\n%s\nwant it to end with\n%s", page, want)
 	}
 }

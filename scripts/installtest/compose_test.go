@@ -56,9 +56,24 @@ func loadCompose(t *testing.T) *types.Project {
 		if s.Image != imageName || (s.PullPolicy != types.PullPolicyNever && s.PullPolicy != types.PullPolicyBuild) {
 			t.Errorf("%s: got the image %s with the policy %q, want %s and no pull", name, s.Image, s.PullPolicy, imageName)
 		}
-		if !s.ReadOnly || s.User != "" || !slices.Equal(s.CapDrop, []string{"ALL"}) || len(s.Volumes) != 1 || s.Volumes[0].Type != types.VolumeTypeVolume {
-			t.Fatalf("%s: want the image's user, no capabilities, a read-only root and one named volume", name)
+
+		if !s.ReadOnly {
+			t.Errorf("%s: got a writable root, want a read-only one", name)
 		}
+		if s.User != "" {
+			t.Errorf("%s: got the user %q, want the image's user", name, s.User)
+		}
+		if !slices.Equal(s.CapDrop, []string{"ALL"}) {
+			t.Errorf("%s drops the capabilities %q, want ALL", name, s.CapDrop)
+		}
+
+		if len(s.Volumes) != 1 {
+			t.Fatalf("%s: got %d volumes, want 1", name, len(s.Volumes))
+		}
+		if got := s.Volumes[0].Type; got != types.VolumeTypeVolume {
+			t.Fatalf("%s: got a volume of the type %q, want a named volume", name, got)
+		}
+
 		for _, port := range s.Ports {
 			if port.HostIP != "127.0.0.1" {
 				t.Errorf("%s publishes %s at %q, but has no access control: want 127.0.0.1", name, port.Published, port.HostIP)

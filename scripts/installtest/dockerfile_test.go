@@ -47,8 +47,14 @@ func buildImage(t *testing.T, sources, roots string) v1.Image {
 	for _, command := range stages[1].Commands {
 		switch c := command.(type) {
 		case *instructions.CopyCommand:
-			if c.From != stages[0].Name || len(c.SourcePaths) != 1 || c.Chmod != "" {
-				t.Fatalf("%s: want one source from the stage %s, and no --chmod", c, stages[0].Name)
+			if c.From != stages[0].Name {
+				t.Fatalf("%s: copies from the stage %q, want %q", c, c.From, stages[0].Name)
+			}
+			if len(c.SourcePaths) != 1 {
+				t.Fatalf("%s: got %d sources, want 1", c, len(c.SourcePaths))
+			}
+			if c.Chmod != "" {
+				t.Fatalf("%s: got --chmod=%s, want no --chmod", c, c.Chmod)
 			}
 			image, err = mutate.AppendLayers(image, newLayer(t, filepath.Join(built, c.SourcePaths[0]), c.DestPath, cmp.Or(c.Chown, "0:0")))
 			check(t, err)

@@ -150,9 +150,21 @@ func TestPanelsAreComplete(t *testing.T) {
 	}
 	panels := readDashboard(t).Panels
 	for i, p := range panels {
-		if p.Type != "row" && (p.Description == "" || p.FieldConfig.Defaults.Unit == "" || p.Datasource.UID != "${datasource}" || len(p.Targets) == 0) {
-			t.Errorf("panel %q needs a description, a unit, the data source ${datasource} and a query", p.Title)
+		if p.Type != "row" {
+			if p.Description == "" {
+				t.Errorf("panel %q needs a description", p.Title)
+			}
+			if p.FieldConfig.Defaults.Unit == "" {
+				t.Errorf("panel %q needs a unit", p.Title)
+			}
+			if p.Datasource.UID != "${datasource}" {
+				t.Errorf("panel %q has the data source %q, want ${datasource}", p.Title, p.Datasource.UID)
+			}
+			if len(p.Targets) == 0 {
+				t.Errorf("panel %q needs a query", p.Title)
+			}
 		}
+
 		for _, other := range panels[:i] {
 			a, b := p.GridPos, other.GridPos
 			if p.ID == other.ID || (a.X < b.X+b.W && b.X < a.X+a.W && a.Y < b.Y+b.H && b.Y < a.Y+a.H) {

@@ -63,8 +63,17 @@ func TestProcessKillAndRestart(t *testing.T) {
 		t.Fatalf("pause: %v, paused %t", err, p.Paused())
 	}
 
-	if err := p.Kill(); err != nil || p.Running() || p.PID() != 0 || p.Paused() {
-		t.Fatalf("kill: %v, running %t", err, p.Running())
+	if err := p.Kill(); err != nil {
+		t.Fatalf("kill: %v", err)
+	}
+	if p.Running() {
+		t.Fatal("the process runs after Kill")
+	}
+	if pid := p.PID(); pid != 0 {
+		t.Fatalf("PID %d after Kill, want 0", pid)
+	}
+	if p.Paused() {
+		t.Fatal("the process is still paused after Kill")
 	}
 	if p.Kill() == nil || p.Pause() == nil {
 		t.Error("signals to a process that has exited: want errors")

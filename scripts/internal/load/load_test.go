@@ -40,9 +40,18 @@ func TestFailuresAreCountedByReason(t *testing.T) {
 			panic(http.ErrAbortHandler)
 		}
 	})
+
 	r, err := load.RepeatDespiteErrors(t.Context(), load.Pace{Count: 10}, calls)
-	if err != nil || r.Errors["status 503"] != 1 || r.Errors["connection closed"] != 1 || r.Operations() != 8 {
-		t.Fatalf("%d succeeded, failed %v, %v; want 8, and both reasons once", r.Operations(), r.Errors, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, reason := range []string{"status 503", "connection closed"} {
+		if got := r.Errors[reason]; got != 1 {
+			t.Errorf("%d requests failed with %q, want 1; all errors: %v", got, reason, r.Errors)
+		}
+	}
+	if got := r.Operations(); got != 8 {
+		t.Errorf("%d requests succeeded, want 8", got)
 	}
 }
 
@@ -66,9 +75,16 @@ func TestRateIsKept(t *testing.T) {
 	t.Parallel()
 	fast := serve(t, time.Minute, func(http.ResponseWriter, *http.Request) {})
 	r, err := load.Repeat(t.Context(), load.Pace{Rate: 1000, Count: 200}, fast)
-	if err != nil || r.Operations() != 200 || r.Elapsed < 190*time.Millisecond {
-		t.Fatalf("%+v, %v; want 200 requests in about 200 ms", r, err)
+	if err != nil {
+		t.Fatal(err)
 	}
+	if got := r.Operations(); got != 200 {
+		t.Errorf("%d requests succeeded, want 200", got)
+	}
+	if r.Elapsed < 190*time.Millisecond {
+		t.Errorf("the requests took %v, want at least 190ms", r.Elapsed)
+	}
+
 	slow := serve(t, time.Minute, func(http.ResponseWriter, *http.Request) { <-time.After(20 * time.Millisecond) })
 	if r, err = load.Repeat(t.Context(), load.Pace{Rate: 1000, Count: 20}, slow); err != nil {
 		t.Fatal(err)

@@ -134,8 +134,12 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("fallocate: got %v, want ENOSPC", err)
 	}
 	var s syscall.Statfs_t
-	if err := syscall.Statfs(p, &s); err != nil || s.Bavail != 0 || s.Blocks != 2 {
-		t.Errorf("got %d of %d blocks free, %v, want 0 of 2", s.Bavail, s.Blocks, err)
+	must(t, syscall.Statfs(p, &s))
+	if s.Bavail != 0 {
+		t.Errorf("got %d free blocks, want 0", s.Bavail)
+	}
+	if s.Blocks != 2 {
+		t.Errorf("got %d blocks in total, want 2", s.Blocks)
 	}
 
 	must(t, open.Truncate(100))
@@ -197,8 +201,15 @@ func TestSectorsSurviveWhole(t *testing.T) {
 			t.Errorf("got a torn sector: %.20q", s)
 		}
 	}
-	if len(got) != 20*sectorSize || old == 0 || old == 20 || losses["p"].Bytes != old*sectorSize {
-		t.Errorf("got %d bytes, %d old sectors, a loss of %+v; want some old sectors, all counted as lost", len(got), old, losses["p"])
+
+	if len(got) != 20*sectorSize {
+		t.Errorf("got a file of %d bytes, want %d", len(got), 20*sectorSize)
+	}
+	if old == 0 || old == 20 {
+		t.Errorf("got %d old sectors of 20, want some but not all", old)
+	}
+	if lost := losses["p"].Bytes; lost != old*sectorSize {
+		t.Errorf("got a loss of %d bytes, want the %d of the old sectors", lost, old*sectorSize)
 	}
 }
 

@@ -62,10 +62,20 @@ func TestBuildOptions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, command, _ := o.Place("n1")
-	if !o.Secure || o.Partitions != 64 || !slices.Contains(command, "GODEBUG=a=1") || !slices.Contains(o.NodeFlags, "--memtable-size=1GiB") {
-		t.Errorf("got %+v, started with %v", o, command)
+
+	if !o.Secure {
+		t.Error("Secure = false, want true")
 	}
+	if o.Partitions != 64 {
+		t.Errorf("Partitions = %d, want 64", o.Partitions)
+	}
+	if _, command, _ := o.Place("n1"); !slices.Contains(command, "GODEBUG=a=1") {
+		t.Errorf("n1 is started with %q, want GODEBUG=a=1 in it", command)
+	}
+	if !slices.Contains(o.NodeFlags, "--memtable-size=1GiB") {
+		t.Errorf("NodeFlags = %q, want --memtable-size=1GiB among them", o.NodeFlags)
+	}
+
 	for _, build := range []string{"", "./absent", "sh,", "sh,partitions=x", "sh,parts=4"} {
 		if _, err := ParseBuild(build); err == nil {
 			t.Errorf("%q: want an error", build)

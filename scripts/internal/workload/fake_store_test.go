@@ -33,8 +33,19 @@ func TestRequestsKeepPromises(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := Check(*recorded, nil, 1, 10*time.Second, t.TempDir()+"/visualization.html")
-	if f.Wrong() || f.GroupReads == 0 || f.Ordered == 0 || f.BatchOperations == 0 || f.Items == 0 {
-		t.Errorf("got %+v", f)
+	if f.Wrong() {
+		t.Errorf("got the violations %q and the verdict %+v, want nothing wrong", f.Violations, f.Verdict)
+	}
+
+	for what, count := range map[string]int{
+		"reads of groups":       f.GroupReads,
+		"ordered responses":     f.Ordered,
+		"operations in batches": f.BatchOperations,
+		"listed keys":           f.Items,
+	} {
+		if count == 0 {
+			t.Errorf("no %s were checked, want some", what)
+		}
 	}
 }
 

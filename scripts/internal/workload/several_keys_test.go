@@ -51,8 +51,19 @@ func TestBatchResultsBecomeOutcomes(t *testing.T) {
 		{kind: history.Put, result: jsonResult{Status: 500}, unexpected: true},
 	} {
 		o := history.Operation{Kind: test.kind}
-		if unexpected := setBatchResult(&o, &test.result); unexpected != test.unexpected || (!unexpected && (o.Outcome != test.want || o.Found != test.found)) {
-			t.Errorf("%s with %+v: got %s, found %t, unexpected %t", test.kind, test.result, o.Outcome, o.Found, unexpected)
+		unexpected := setBatchResult(&o, &test.result)
+		if unexpected != test.unexpected {
+			t.Errorf("%s with %+v: got unexpected %t, want %t", test.kind, test.result, unexpected, test.unexpected)
+		}
+		if unexpected {
+			continue
+		}
+
+		if o.Outcome != test.want {
+			t.Errorf("%s with %+v: got the outcome %s, want %s", test.kind, test.result, o.Outcome, test.want)
+		}
+		if o.Found != test.found {
+			t.Errorf("%s with %+v: got found %t, want %t", test.kind, test.result, o.Found, test.found)
 		}
 	}
 }
@@ -66,9 +77,17 @@ func TestBrokenConnectionIsUnknownOutcome(t *testing.T) {
 		panic(http.ErrAbortHandler)
 	})
 	o := history.Operation{Kind: history.Transact, Transaction: &history.Transaction{Then: []history.Operation{{Kind: history.Put, Key: "{a}1"}}}}
-	if _, err := c.sendTransaction(&o, newJSONTransaction(o.Transaction), "name"); err != nil || o.Outcome != history.Unknown || requests.Load() != 1 {
-		t.Errorf("got %s, %v after %d requests, want unknown after 1", o.Outcome, err, requests.Load())
+
+	if _, err := c.sendTransaction(&o, newJSONTransaction(o.Transaction), "name"); err != nil {
+		t.Fatal(err)
 	}
+	if o.Outcome != history.Unknown {
+		t.Errorf("got the outcome %s without a response, want unknown", o.Outcome)
+	}
+	if got := requests.Load(); got != 1 {
+		t.Errorf("got %d requests, want 1", got)
+	}
+
 	c.Node = func() (name, address string) { return "n1", "http://127.0.0.1:1" }
 	if _, err := c.sendTransaction(&o, newJSONTransaction(o.Transaction), "name"); err != nil || o.Outcome != history.NotApplied {
 		t.Errorf("got %s, %v from a closed port, want not applied", o.Outcome, err)
@@ -102,8 +121,16 @@ func TestTransactionResults(t *testing.T) {
 			if (err != nil) != test.wrong || (err == nil && o.Transaction.Failed != test.failed) {
 				t.Fatalf("got %s, %v, want failed check %d, error %t", &o, err, test.failed, test.wrong)
 			}
-			if test.failed > 0 && (o.Transaction.Else[0].Read != "7" || !o.Transaction.Else[0].Found || o.Transaction.Else[1].Found) {
-				t.Errorf("got %+v", o.Transaction.Else)
+			if test.failed == 0 {
+				return
+			}
+
+			reads := o.Transaction.Else
+			if reads[0].Read != "7" || !reads[0].Found {
+				t.Errorf("get a: got %q, found %t, want 7, found", reads[0].Read, reads[0].Found)
+			}
+			if reads[1].Found {
+				t.Error("get b: got a value, want none")
 			}
 		})
 	}

@@ -56,9 +56,18 @@ func TestWatcher(t *testing.T) {
 		if s.Cursor != "" { // the watcher forgets some cursors
 			continued++
 		}
-		if want := fmt.Sprintf("c%d", i); (s.Cursor != "" && s.Cursor != want) || cursors[i] != s.Cursor ||
-			len(s.Messages) != 1 || s.Messages[0].Events[0].Sequence != uint64(i+1) {
-			t.Errorf("stream %d began at %q and got %+v, want %q and one message", i, cursors[i], s, want)
+		if want := fmt.Sprintf("c%d", i); s.Cursor != "" && s.Cursor != want {
+			t.Errorf("stream %d began at the cursor %q, want %q or none", i, s.Cursor, want)
+		}
+		if cursors[i] != s.Cursor {
+			t.Errorf("stream %d: the server got the cursor %q, want the recorded %q", i, cursors[i], s.Cursor)
+		}
+
+		if len(s.Messages) != 1 {
+			t.Fatalf("stream %d got the messages %+v, want one", i, s.Messages)
+		}
+		if got := s.Messages[0].Events[0].Sequence; got != uint64(i+1) {
+			t.Errorf("stream %d got sequence %d, want %d", i, got, i+1)
 		}
 	}
 	if continued < 3 {
