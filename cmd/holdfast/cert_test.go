@@ -62,8 +62,15 @@ func TestCertCommands(t *testing.T) {
 	if err := json.Unmarshal([]byte(mustExecute("cert", "list", "--certs-dir", at("n1"), "--json")), &listed); err != nil {
 		t.Fatal(err)
 	}
-	if all := listed.Certificates; len(all) != 2 || all[1].Owner != "holdfast://shop/node/n1" || len(all[1].Hosts) != 5 {
-		t.Errorf("cert list: got %+v", all)
+	all := listed.Certificates
+	if len(all) != 2 {
+		t.Fatalf("cert list: got %d certificates, want 2: %+v", len(all), all)
+	}
+	if got, want := all[1].Owner, "holdfast://shop/node/n1"; got != want {
+		t.Errorf("cert list: got the owner %s, want %s", got, want)
+	}
+	if got := all[1].Hosts; len(got) != 5 {
+		t.Errorf("cert list: got the hosts %q, want 5", got)
 	}
 	for _, c := range listed.Certificates { // clocks of other machines may be behind
 		if c.NotBefore.Before(began.Add(-time.Hour-time.Second)) || c.NotBefore.After(time.Now().Add(-time.Hour)) {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -39,23 +40,56 @@ func TestPrecedenceOfSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	n := line.Node
-	if n.ID != "from-flag" || n.DataDir != "/environment" || n.Zone != "from-file" || n.HTTPAddr != "127.0.0.1:1" ||
-		n.PeerAddr != "127.0.0.1:7071" || strings.Join(n.Coordinators, " ") != "a:1 b:2" || n.MemtableSize != 64<<20 || n.WALRetention != 256<<20 ||
-		n.DiskReserve != 1<<30 || n.RequestMemory != 256<<20 || n.InboxMemory != 64<<20 {
-		t.Errorf("got %+v", n)
+	for _, c := range []struct {
+		flag      string
+		got, want any
+	}{
+		{"id", n.ID, "from-flag"},
+		{"data-dir", string(n.DataDir), "/environment"},
+
+		// The file sets these flags.
+		{"zone", n.Zone, "from-file"},
+		{"http-addr", n.HTTPAddr, "127.0.0.1:1"},
+		{"coordinators", strings.Join(n.Coordinators, " "), "a:1 b:2"},
+		{"memtable-size", int64(n.MemtableSize), int64(64 << 20)},
+		{"disk-reserve", int64(n.DiskReserve), int64(1 << 30)},
+
+		// These flags keep their defaults.
+		{"peer-addr", n.PeerAddr, "127.0.0.1:7071"},
+		{"wal-retention", int64(n.WALRetention), int64(256 << 20)},
+		{"request-memory", int64(n.RequestMemory), int64(256 << 20)},
+		{"inbox-memory", int64(n.InboxMemory), int64(64 << 20)},
+	} {
+		if c.got != c.want {
+			t.Errorf("--%s: got %v, want %v", c.flag, c.got, c.want)
+		}
 	}
 }
 
 func TestServersReadConfigFileFromEnvironment(t *testing.T) {
 	t.Setenv("HOLDFAST_CONFIG", writeConfig(t, "node: {id: n1, data-dir: /d, coordinators: 'a:1,b:2'}\ncoordinator: {partitions: 16}\n"))
 	line, err := parseArgs(t, "node")
-	if err != nil || line.Node.ID != "n1" || len(line.Node.Coordinators) != 2 {
-		t.Errorf("got %+v, %v", line.Node, err)
+	if err != nil {
+		t.Fatalf("node: %v", err)
 	}
+	if got := line.Node.ID; got != "n1" {
+		t.Errorf("got the ID %q, want n1", got)
+	}
+	if got := line.Node.Coordinators; len(got) != 2 {
+		t.Errorf("got the coordinators %q, want 2", got)
+	}
+
 	line, err = parseArgs(t, "coordinator", "--id", "c1", "--data-dir", "/d", "--initial-cluster", "c1=a:1,c2=b:2,c3=c:3")
-	if err != nil || line.Coordinator.Partitions != 16 || line.Coordinator.InitialCluster["c2"] != "b:2" {
-		t.Errorf("got %+v, %v", line.Coordinator, err)
+	if err != nil {
+		t.Fatalf("coordinator: %v", err)
+	}
+	if got := line.Coordinator.Partitions; got != 16 {
+		t.Errorf("got %d partitions, want 16", got)
+	}
+	if got := line.Coordinator.InitialCluster["c2"]; got != "b:2" {
+		t.Errorf("got the address %q for c2, want b:2", got)
 	}
 }
 
@@ -94,8 +128,14 @@ func TestListsMayHaveSpacesAndPathsATilde(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := line.Node
-	if !filepath.IsAbs(string(n.DataDir)) || !slices.Equal(n.Coordinators, []string{"a:1", "b:2"}) || !slices.Equal(n.AllowedHosts, []string{"x", "y"}) {
-		t.Errorf("got %+v", n)
+	if !filepath.IsAbs(string(n.DataDir)) {
+		t.Errorf("got the data directory %s, want an absolute path", n.DataDir)
+	}
+	if want := []string{"a:1", "b:2"}; !slices.Equal(n.Coordinators, want) {
+		t.Errorf("got the coordinators %q, want %q", n.Coordinators, want)
+	}
+	if want := []string{"x", "y"}; !slices.Equal(n.AllowedHosts, want) {
+		t.Errorf("got the allowed hosts %q, want %q", n.AllowedHosts, want)
 	}
 }
 
@@ -103,8 +143,16 @@ func TestInitialClusterMayBeYAMLMapping(t *testing.T) {
 	t.Parallel()
 	path := writeConfig(t, "id: c1\ndata-dir: /d\ninitial-cluster:\n  c1: a:1\n  c2: b:2\nlog-level: debug\n")
 	line, err := parseArgs(t, "coordinator", "--config", path)
-	if err != nil || len(line.Coordinator.InitialCluster) != 2 || line.Coordinator.InitialCluster["c1"] != "a:1" || line.Coordinator.LogLevel != -4 {
-		t.Errorf("got %+v, %v", line.Coordinator, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	want := map[string]string{"c1": "a:1", "c2": "b:2"}
+	if got := line.Coordinator.InitialCluster; !maps.Equal(got, want) {
+		t.Errorf("got the initial cluster %v, want %v", got, want)
+	}
+	if got := line.Coordinator.LogLevel; got != -4 {
+		t.Errorf("got the log level %d, want -4 (debug)", got)
 	}
 }
 

@@ -45,8 +45,14 @@ func TestCommandsSendToken(t *testing.T) {
 			}
 
 			code, _, errOut := execute(t, "", append(args, "--token-file", tokenFileWith(t, "my secret"))...)
-			if code != exitUsage || !strings.Contains(errOut, "--token-file") || strings.Contains(errOut, "secret") {
-				t.Errorf("%s: got exit code %d and %q, want %d and no secret", command, code, errOut, exitUsage)
+			if code != exitUsage {
+				t.Errorf("%s: got exit code %d, want %d: %s", command, code, exitUsage, errOut)
+			}
+			if !strings.Contains(errOut, "--token-file") {
+				t.Errorf("%s: got %q, want --token-file in it", command, errOut)
+			}
+			if strings.Contains(errOut, "secret") {
+				t.Errorf("%s: got %q, want no secret in it", command, errOut)
 			}
 		}
 

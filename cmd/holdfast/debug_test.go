@@ -42,10 +42,19 @@ func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "debug.zip")
 		began := time.Now()
 		code, out, errOut := execute(t, "", "debug", file, "--server", addrs[0], "--server", addrs[99], "--timeout", "5s")
-		if code != exitOK || time.Since(began) != 5*time.Second ||
-			!strings.Contains(out, "files of 60 processes") || !strings.Contains(out, "Missing: node-n39: ") ||
-			!strings.Contains(out, "Missing: node-n40/") || views.Load() > maxNodeViews {
-			t.Errorf("got exit code %d after %v and %d requests for the status: %s %s", code, time.Since(began), views.Load(), out, errOut)
+		if code != exitOK {
+			t.Errorf("got exit code %d, want 0: %s%s", code, out, errOut)
+		}
+		if took := time.Since(began); took != 5*time.Second {
+			t.Errorf("the command took %v, want one timeout of 5s", took)
+		}
+		for _, want := range []string{"files of 60 processes", "Missing: node-n39: ", "Missing: node-n40/"} {
+			if !strings.Contains(out, want) {
+				t.Errorf("got %q, want %q in it", out, want)
+			}
+		}
+		if got := views.Load(); got > maxNodeViews {
+			t.Errorf("got %d requests for the status, want at most %d", got, maxNodeViews)
 		}
 
 		archive, err := zip.OpenReader(file)

@@ -23,11 +23,23 @@ func TestEnvironmentFiles(t *testing.T) {
 		t.Setenv("HOLDFAST_DATA_DIR", raw)
 		line, err := parseArgs(t, "node")
 		if want[0] != '/' {
-			if err == nil || !strings.Contains(err.Error(), "HOLDFAST_DATA_DIR") || !strings.Contains(err.Error(), want) {
-				t.Errorf("%q: got %v, want an error with the variable and %q", raw, err, want)
+			for _, part := range []string{"HOLDFAST_DATA_DIR", want} {
+				if err == nil || !strings.Contains(err.Error(), part) {
+					t.Errorf("%q: got %v, want an error with %q", raw, err, part)
+				}
 			}
-		} else if err != nil || string(line.Node.DataDir) != want || !line.Node.Insecure {
-			t.Errorf("%q: got %q, %v, want %q", raw, line.Node.DataDir, err, want)
+			continue
+		}
+
+		if err != nil {
+			t.Errorf("%q: %v", raw, err)
+			continue
+		}
+		if got := string(line.Node.DataDir); got != want {
+			t.Errorf("%q: got the data directory %q, want %q", raw, got, want)
+		}
+		if !line.Node.Insecure {
+			t.Errorf("%q: got --insecure=false, want true", raw)
 		}
 	}
 
@@ -51,8 +63,16 @@ func FuzzParseVariable(f *testing.F) {
 	f.Add(`"a" # b`)
 	f.Fuzz(func(t *testing.T, raw string) {
 		value, mistake := parseVariable(raw)
-		if got, other := parseVariable(raw + " \r"); got != value || other != mistake || !strings.Contains(raw, value) {
-			t.Errorf("%q: got %q, %q, and with a line end %q, %q", raw, value, mistake, got, other)
+		if !strings.Contains(raw, value) {
+			t.Errorf("%q: got the value %q, want a part of the input", raw, value)
+		}
+
+		got, other := parseVariable(raw + " \r")
+		if got != value {
+			t.Errorf("%q with a line end: got the value %q, want %q", raw, got, value)
+		}
+		if other != mistake {
+			t.Errorf("%q with a line end: got the mistake %q, want %q", raw, other, mistake)
 		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -75,8 +76,14 @@ func TestEventsCommand(t *testing.T) {
 		for _, flag := range []string{"--node=n1", "--partition=partition-5", "--kind=failover"} {
 			var got mapjson.Events
 			_, out, _ := execute(t, "", "events", "--server", server.URL, "--json", flag)
-			if err := json.Unmarshal([]byte(out), &got); err != nil || len(got.Events) != 2 || got.Events[0].ID != 4 {
-				t.Errorf("%s: got %s, %v, want events 4 and 2", flag, out, err)
+			if err := json.Unmarshal([]byte(out), &got); err != nil {
+				t.Fatalf("%s: got %q, want JSON: %v", flag, out, err)
+			}
+			if len(got.Events) != 2 {
+				t.Fatalf("%s: got %d events, want 2: %s", flag, len(got.Events), out)
+			}
+			if id := got.Events[0].ID; id != 4 {
+				t.Errorf("%s: got event %d first, want 4", flag, id)
 			}
 		}
 
@@ -125,8 +132,15 @@ func TestFollowPrintsEachEventOnce(t *testing.T) {
 			}
 			ids = append(ids, e.ID)
 		}
-		if got := fmt.Sprint(ids); code != exitOK || got != "[1 2 3 4 90]" || strings.Count(errOut.String(), "retrying") != 1 {
-			t.Errorf("got exit code %d, events %s and %q, want [1 2 3 4 90] and one warning", code, got, &errOut)
+
+		if code != exitOK {
+			t.Errorf("got exit code %d, want 0: %s", code, &errOut)
+		}
+		if want := []uint64{1, 2, 3, 4, 90}; !slices.Equal(ids, want) {
+			t.Errorf("got the events %v, want %v", ids, want)
+		}
+		if n := strings.Count(errOut.String(), "retrying"); n != 1 {
+			t.Errorf("got %d warnings about retrying, want 1: %s", n, &errOut)
 		}
 	})
 }

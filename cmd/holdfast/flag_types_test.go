@@ -86,8 +86,12 @@ func TestAllCommandsTakeOneFormOfDurationsAndSizes(t *testing.T) {
 
 			for text, want := range form.valid {
 				err := v.Parse(kong.Scan(text), v.Target)
-				if got := reflect.Indirect(v.Target); err != nil || !got.CanInt() || got.Int() != want {
-					t.Errorf("%s %s: got %v and error %v, want %d", name, text, got, err, want)
+				if err != nil {
+					t.Errorf("%s %s: %v", name, text, err)
+					continue
+				}
+				if got := reflect.Indirect(v.Target); !got.CanInt() || got.Int() != want {
+					t.Errorf("%s %s: got %v, want the integer %d", name, text, got, want)
 				}
 			}
 			for _, text := range form.invalid {
@@ -112,8 +116,19 @@ func TestAllCommandsTakePrefixAsFlag(t *testing.T) {
 			return
 		}
 		got = append(got, command.Path())
-		if v.Flag == nil || v.Name != "prefix" || v.Tag.PlaceHolder != "PREFIX" || len(v.Flag.Envs) > 0 {
-			t.Errorf("%s takes a prefix as %s, want --prefix PREFIX without an environment variable", command.Path(), v.Summary())
+
+		if v.Flag == nil {
+			t.Errorf("%s takes a prefix as the argument %s, want a flag", command.Path(), v.Summary())
+			return
+		}
+		if v.Name != "prefix" {
+			t.Errorf("%s takes a prefix as --%s, want --prefix", command.Path(), v.Name)
+		}
+		if v.Tag.PlaceHolder != "PREFIX" {
+			t.Errorf("%s --%s has the placeholder %q, want PREFIX", command.Path(), v.Name, v.Tag.PlaceHolder)
+		}
+		if len(v.Flag.Envs) > 0 {
+			t.Errorf("%s --%s reads %v, want no environment variable", command.Path(), v.Name, v.Flag.Envs)
 		}
 	})
 	if len(got) < 5 {

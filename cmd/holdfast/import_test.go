@@ -106,9 +106,17 @@ func TestImportRetriesOnlyFailedKeys(t *testing.T) {
 		}
 		slices.Sort(want)
 		slices.Sort(printed)
-		if code != exitNotApplied || !slices.Equal(printed, want) ||
-			!strings.Contains(errOut, "1001 keys imported") || !strings.Contains(errOut, "6 lines failed") {
-			t.Errorf("got exit code %d, the lines %q and %s; want code %d and the lines %q", code, printed, errOut, exitNotApplied, want)
+		if !slices.Equal(printed, want) {
+			t.Errorf("got the lines %q, want %q", printed, want)
+		}
+
+		if code != exitNotApplied {
+			t.Errorf("got exit code %d, want %d: %s", code, exitNotApplied, errOut)
+		}
+		for _, want := range []string{"1001 keys imported", "6 lines failed"} {
+			if !strings.Contains(errOut, want) {
+				t.Errorf("got %q, want %q in it", errOut, want)
+			}
 		}
 
 		for key, times := range node.written {
@@ -165,10 +173,15 @@ func TestImportKeepsTimeOfExpiry(t *testing.T) {
 		defer target.Close()
 
 		code, _, errOut := execute(t, export, "import", "--server", target.URL)
-		if code != exitOK ||
-			!strings.Contains(errOut, "1 key imported.\n1 key has expired since the export. Expired lines were skipped") ||
-			!strings.Contains(string(batch), `"ttl":"52s"`) {
-			t.Errorf("import of %s: got exit code %d, %q and the batch %s, want one key for 52 s", export, code, errOut, batch)
+		if code != exitOK {
+			t.Errorf("import of %s: got exit code %d, want 0: %s", export, code, errOut)
+		}
+		const summary = "1 key imported.\n1 key has expired since the export. Expired lines were skipped"
+		if !strings.Contains(errOut, summary) {
+			t.Errorf("import of %s: got %q, want %q in it", export, errOut, summary)
+		}
+		if want := `"ttl":"52s"`; !strings.Contains(string(batch), want) {
+			t.Errorf("import of %s: got the batch %s, want %s in it", export, batch, want)
 		}
 	})
 }
@@ -240,8 +253,14 @@ func TestImportKeepsOrderOfOneKey(t *testing.T) {
 		lines = append(lines, `{"key":"k","value":"","content_type":"text/new"}`, exportEnd)
 
 		code, _, errOut := execute(t, strings.Join(lines, "\n"), "import", "--server", server.URL)
-		if code != exitOK || len(applied) != 2 || <-applied != "old" {
-			t.Errorf("got exit code %d and %q, want the old value written before the new one", code, errOut)
+		if code != exitOK {
+			t.Errorf("got exit code %d, want 0: %s", code, errOut)
+		}
+		if len(applied) != 2 {
+			t.Fatalf("got %d writes of the key, want 2", len(applied))
+		}
+		if first := <-applied; first != "old" {
+			t.Errorf("the %s value was written first, want the old one", first)
 		}
 	})
 }
@@ -295,8 +314,14 @@ func TestImportRejectsWrongSourceWithoutQuotingIt(t *testing.T) {
 		"--dry-run": "no effect without --from",
 	} {
 		code, _, errOut := execute(t, "", append([]string{"import"}, strings.Fields(args)...)...)
-		if code != exitUsage || !strings.Contains(errOut, want) || strings.Contains(errOut, "secret") {
-			t.Errorf("%s: got exit code %d and %q, want code %d and %q", args, code, errOut, exitUsage, want)
+		if code != exitUsage {
+			t.Errorf("%s: got exit code %d, want %d: %s", args, code, exitUsage, errOut)
+		}
+		if !strings.Contains(errOut, want) {
+			t.Errorf("%s: got %q, want %q in it", args, errOut, want)
+		}
+		if strings.Contains(errOut, "secret") {
+			t.Errorf("%s: got %q, want no secret in it", args, errOut)
 		}
 	}
 }

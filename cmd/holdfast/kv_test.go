@@ -223,8 +223,14 @@ func TestExitCodesForProxyResponses(t *testing.T) {
 				} {
 					commands.Go(func() { // each retries its request until the timeout
 						code, out, errOut := execute(t, "", append(c.args, "--server", server.URL, "--timeout", "1s")...)
-						if code != c.want || out != "" || !strings.Contains(errOut, "nginx") {
-							t.Errorf("%q: got exit code %d, want %d and the name of the proxy: %q %q", c.args, code, c.want, out, errOut)
+						if code != c.want {
+							t.Errorf("%q: got exit code %d, want %d: %s", c.args, code, c.want, errOut)
+						}
+						if out != "" {
+							t.Errorf("%q: got the output %q, want none", c.args, out)
+						}
+						if !strings.Contains(errOut, "nginx") {
+							t.Errorf("%q: got %q, want the name of the proxy in it", c.args, errOut)
 						}
 					})
 				}

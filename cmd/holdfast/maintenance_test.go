@@ -68,9 +68,16 @@ func TestCompactWaitsForNodes(t *testing.T) {
 		}
 
 		code, out, errOut = execute(t, "", "compact", "--all", "--server", n1)
-		if code != exitNotApplied || !strings.Contains(out, "n1: freed 2 MiB") ||
-			!strings.Contains(errOut, elsewhere.URL) || !strings.Contains(errOut, "run it there") {
-			t.Errorf("--all: got exit code %d, want %d: %s%s", code, exitNotApplied, out, errOut)
+		if code != exitNotApplied {
+			t.Errorf("--all: got exit code %d, want %d: %s", code, exitNotApplied, errOut)
+		}
+		if want := "n1: freed 2 MiB"; !strings.Contains(out, want) {
+			t.Errorf("--all: got the output %q, want %q in it", out, want)
+		}
+		for _, want := range []string{elsewhere.URL, "run it there"} {
+			if !strings.Contains(errOut, want) {
+				t.Errorf("--all: got the error %q, want %q in it", errOut, want)
+			}
 		}
 
 		if code, out, errOut = execute(t, "", "compact", "--json", "--server", n2); code != exitOK || !strings.Contains(out, `"bytes_after": 1048576`) {
@@ -106,8 +113,14 @@ func TestQuarantineEmptyCountsKeptFiles(t *testing.T) {
 		} {
 			responses := map[string]string{"POST /v1/quarantine/empty": `{"files":[]}`, "GET /v1/quarantine": remaining}
 			code, _, errOut := execute(t, "", "quarantine", "empty", "--server", newFakeNode(t, responses, http.StatusOK))
-			if code != exitOK || !strings.Contains(errOut, want) || (errOut == "") != (want == "") {
-				t.Errorf("got exit code %d and %q, want %q", code, errOut, want)
+			if code != exitOK {
+				t.Errorf("%s: got exit code %d, want 0: %s", remaining, code, errOut)
+			}
+			if !strings.Contains(errOut, want) {
+				t.Errorf("%s: got %q, want %q in it", remaining, errOut, want)
+			}
+			if want == "" && errOut != "" {
+				t.Errorf("%s: got %q, want no warning", remaining, errOut)
 			}
 		}
 	})

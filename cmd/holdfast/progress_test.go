@@ -68,8 +68,17 @@ func TestWatchWaitsForThrottledMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThrottledLeader(t, 2)
 		code, out, errOut := execute(t, "", "moves", "--watch", "--server", w.URL)
-		if code != 0 || w.left.Load() > 0 || strings.Count(out, "started") != 2 || !strings.HasSuffix(out, "No moves left.\n") {
-			t.Errorf("got exit code %d and %d moves left, want 0 and 0: %q %q", code, w.left.Load(), out, errOut)
+		if code != 0 {
+			t.Errorf("got exit code %d, want 0: %s", code, errOut)
+		}
+		if left := w.left.Load(); left > 0 {
+			t.Errorf("got %d moves left, want 0", left)
+		}
+		if n := strings.Count(out, "started"); n != 2 {
+			t.Errorf("got %d started moves, want 2: %q", n, out)
+		}
+		if want := "No moves left.\n"; !strings.HasSuffix(out, want) {
+			t.Errorf("got %q, want it to end with %q", out, want)
 		}
 	})
 }

@@ -114,16 +114,34 @@ func TestTokenCreatePrintsToken(t *testing.T) {
 		if err := json.Unmarshal([]byte(strings.TrimPrefix(*last, "POST /v1/tokens ")), &sent); err != nil {
 			t.Fatal(err)
 		}
+
 		hash := sha256.Sum256([]byte(token[2]))
-		if sent.ID != token[1] || sent.Secret != hex.EncodeToString(hash[:]) || sent.Role != "reader" ||
-			sent.TTL != "720h0m0s" || strings.Contains(*last+errOut, token[2]) {
-			t.Errorf("got %s for the token %s", *last, out)
+		if sent.ID != token[1] {
+			t.Errorf("sent the ID %q, want %q", sent.ID, token[1])
+		}
+		if want := hex.EncodeToString(hash[:]); sent.Secret != want {
+			t.Errorf("sent the hash %q, want %q", sent.Secret, want)
+		}
+		if sent.Role != "reader" {
+			t.Errorf("sent the role %q, want reader", sent.Role)
+		}
+		if sent.TTL != "720h0m0s" {
+			t.Errorf("sent the TTL %q, want 720h0m0s", sent.TTL)
+		}
+		if strings.Contains(*last+errOut, token[2]) {
+			t.Errorf("got the request %s and the message %q, want the secret %s in neither", *last, errOut, token[2])
 		}
 
 		unknown, _ := newRBACCoordinator(t, http.StatusGatewayTimeout, `{"code":"outcome-unknown","detail":"no commit"}`)
 		code, out, errOut = execute(t, "", "token", "create", "--role", "reader", "--server", unknown, "--timeout", "1s")
-		if code != exitOutcomeUnknown || out != "" || !strings.Contains(errOut, "holdfast token list") {
-			t.Errorf("outcome unknown: got exit code %d, %q and %q, want %d, no token, and what to do", code, out, errOut, exitOutcomeUnknown)
+		if code != exitOutcomeUnknown {
+			t.Errorf("outcome unknown: got exit code %d, want %d: %s", code, exitOutcomeUnknown, errOut)
+		}
+		if out != "" {
+			t.Errorf("outcome unknown: got the output %q, want no token", out)
+		}
+		if want := "holdfast token list"; !strings.Contains(errOut, want) {
+			t.Errorf("outcome unknown: got %q, want %q in it", errOut, want)
 		}
 	})
 }
@@ -189,7 +207,13 @@ func TestTokenSignRejectsACertificate(t *testing.T) {
 	}
 
 	code, _, errOut := execute(t, "", "token", "sign", "ann", "--key", path)
-	if code != exitUsage || strings.Contains(errOut, "asn1") || !strings.Contains(errOut, "--signed-tokens") {
-		t.Errorf("got exit code %d and %q, want to be told which file is right", code, errOut)
+	if code != exitUsage {
+		t.Errorf("got exit code %d, want %d: %s", code, exitUsage, errOut)
+	}
+	if strings.Contains(errOut, "asn1") {
+		t.Errorf("got %q, want no error of the asn1 parser in it", errOut)
+	}
+	if !strings.Contains(errOut, "--signed-tokens") {
+		t.Errorf("got %q, want --signed-tokens in it, which tells which file is right", errOut)
 	}
 }

@@ -44,10 +44,19 @@ func TestRecoverMapAsksForConfirmation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		url, requests := newRestoredCoordinator(t, "", "the last writes")
-		if code, out, _ := execute(t, "", "recover", "map", "--dry-run", "--server", url); code != 0 || !strings.Contains(out, "Nodes newer than the map:") ||
-			!strings.Contains(out, "epoch 5 in the map, 9 on the nodes; new primary n2, in sync n1, n2") ||
-			!strings.Contains(out, "possible data loss: the last writes") {
-			t.Errorf("--dry-run: got exit code %d: %s", code, out)
+
+		code, out, _ := execute(t, "", "recover", "map", "--dry-run", "--server", url)
+		if code != 0 {
+			t.Errorf("--dry-run: got exit code %d, want 0: %s", code, out)
+		}
+		for _, want := range []string{
+			"Nodes newer than the map:",
+			"epoch 5 in the map, 9 on the nodes; new primary n2, in sync n1, n2",
+			"possible data loss: the last writes",
+		} {
+			if !strings.Contains(out, want) {
+				t.Errorf("--dry-run: got %q, want %q in it", out, want)
+			}
 		}
 
 		if code, _, errOut := execute(t, "no\n", "recover", "map", "--server", url); code != exitNotApplied ||
@@ -85,9 +94,15 @@ func TestRecoverMapNeedsAllReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		url, requests := newRestoredCoordinator(t, `"n3"`, "")
 		code, _, errOut := execute(t, "yes\n", "recover", "map", "--server", url)
-		if code != exitPrecondition || !strings.Contains(errOut, "n3") || !strings.Contains(errOut, "--lost") {
-			t.Errorf("got exit code %d: %s", code, errOut)
+		if code != exitPrecondition {
+			t.Errorf("got exit code %d, want %d: %s", code, exitPrecondition, errOut)
 		}
+		for _, want := range []string{"n3", "--lost"} {
+			if !strings.Contains(errOut, want) {
+				t.Errorf("got %q, want %q in it", errOut, want)
+			}
+		}
+
 		code, out, _ := execute(t, "", "recover", "map", "--dry-run", "--json", "--server", url)
 		if code != exitPrecondition || !strings.Contains(out, `"n3"`) {
 			t.Errorf("--dry-run --json: got exit code %d: %s", code, out)

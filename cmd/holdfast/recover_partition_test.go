@@ -47,10 +47,15 @@ func TestRecoverAndUnsafeRecover(t *testing.T) {
 			t.Errorf("got exit code %d: %s%s", code, out, errOut)
 		}
 
-		if code, _, errOut := execute(t, "no\n", "recover", "partition", "partition-5", "--allow-data-loss", "--server", url); code != exitNotApplied ||
-			!strings.Contains(errOut, tornTransactionsText) ||
-			!strings.Contains(errOut, "Possible data loss: the last writes") {
-			t.Errorf("got exit code %d: %s", code, errOut)
+		code, _, errOut := execute(t, "no\n", "recover", "partition", "partition-5", "--allow-data-loss",
+			"--server", url)
+		if code != exitNotApplied {
+			t.Errorf("not confirmed: got exit code %d, want %d: %s", code, exitNotApplied, errOut)
+		}
+		for _, want := range []string{tornTransactionsText, "Possible data loss: the last writes"} {
+			if !strings.Contains(errOut, want) {
+				t.Errorf("not confirmed: got %q, want %q in it", errOut, want)
+			}
 		}
 
 		if code, out, _ := execute(t, "yes\n", "recover", "partition", "5", "--allow-data-loss", "--server", url); code != 0 || !strings.Contains(out, "n2") {
@@ -125,16 +130,34 @@ func TestUnsafeRecoverOfAllLostPartitions(t *testing.T) {
 		command := []string{"recover", "partition", "--all", "--allow-data-loss", "--operation-id", "op", "--server", l.url}
 
 		code, _, errOut := execute(t, "no\n", command...)
-		if code != exitNotApplied || len(l.done) > 0 || !strings.Contains(errOut, tornTransactionsText) ||
-			!strings.Contains(errOut, "partition-1, partition-2: the replica on n2 would become the primary. Possible data loss: the last writes") {
-			t.Errorf("not confirmed: got exit code %d, recovered %v: %s", code, l.done, errOut)
+		if code != exitNotApplied {
+			t.Errorf("not confirmed: got exit code %d, want %d: %s", code, exitNotApplied, errOut)
+		}
+		if len(l.done) > 0 {
+			t.Errorf("not confirmed: recovered %v, want none", l.done)
+		}
+		for _, want := range []string{
+			tornTransactionsText,
+			"partition-1, partition-2: the replica on n2 would become the primary. Possible data loss: the last writes",
+		} {
+			if !strings.Contains(errOut, want) {
+				t.Errorf("not confirmed: got %q, want %q in it", errOut, want)
+			}
 		}
 
 		code, out, errOut := execute(t, "yes\n", command...)
 		want := []string{partition.ID(1).String() + " op-1", partition.ID(2).String() + " op-2"}
-		if code != exitPrecondition || !slices.Equal(l.done, want) || !strings.Contains(out, "Recovered 2 partitions.") ||
-			!strings.Contains(errOut, "partition-3: rejected: [n3] must report first") {
-			t.Errorf("got exit code %d, recovered %v, want %d, %v: %s%s", code, l.done, exitPrecondition, want, out, errOut)
+		if !slices.Equal(l.done, want) {
+			t.Errorf("confirmed: recovered %v, want %v", l.done, want)
+		}
+		if code != exitPrecondition {
+			t.Errorf("confirmed: got exit code %d, want %d: %s", code, exitPrecondition, errOut)
+		}
+		if want := "Recovered 2 partitions."; !strings.Contains(out, want) {
+			t.Errorf("confirmed: got the output %q, want %q in it", out, want)
+		}
+		if want := "partition-3: rejected: [n3] must report first"; !strings.Contains(errOut, want) {
+			t.Errorf("confirmed: got the error %q, want %q in it", errOut, want)
 		}
 
 		for name, args := range map[string][]string{"both": {"--all", "5"}, "neither": nil} {

@@ -106,8 +106,14 @@ func TestExitCodesOfDataCommands(t *testing.T) {
 						code, out, errOut := execute(t, "", args...)
 						// The last attempt may run into the deadline.
 						hasReason := strings.Contains(errOut, "the reason") || strings.Contains(errOut, context.DeadlineExceeded.Error())
-						if code != want || out != "" || !hasReason {
-							t.Errorf("%s: got exit code %d, want %d: %q %q", command, code, want, out, errOut)
+						if !hasReason {
+							t.Errorf("%s: got %q, want the server's reason or the deadline in it", command, errOut)
+						}
+						if code != want {
+							t.Errorf("%s: got exit code %d, want %d: %s", command, code, want, errOut)
+						}
+						if out != "" {
+							t.Errorf("%s: got the output %q, want none", command, out)
 						}
 					})
 				}
@@ -126,15 +132,30 @@ func TestGetPrintsRawValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newFakeNode(t, map[string]string{"GET /v1/kv/k": "a\x00b\n"}, 200)
 		code, out, errOut := execute(t, "", "get", "k", "-v", "--server", memnet.FreeHTTPAddr(), "--server", server)
-		if code != 0 || out != "a\x00b\n" ||
-			!strings.HasPrefix(errOut, "received by n4, which has no replica of partition-12; forwarded to n2, the primary; read on n2; 2 attempts; ") {
-			t.Errorf("got exit code %d: %q %q", code, out, errOut)
+		if code != 0 {
+			t.Errorf("got exit code %d, want 0: %s", code, errOut)
+		}
+		if want := "a\x00b\n"; out != want {
+			t.Errorf("got the value %q, want %q", out, want)
+		}
+		const route = "received by n4, which has no replica of partition-12; forwarded to n2, the primary; " +
+			"read on n2; 2 attempts; "
+		if !strings.HasPrefix(errOut, route) {
+			t.Errorf("got the route %q, want it to begin with %q", errOut, route)
 		}
 
 		code, out, _ = execute(t, "", "get", "k", "--json", "--server", server)
 		var result map[string]any
-		if err := json.Unmarshal([]byte(out), &result); err != nil || code != 0 || result["value"] != "a\x00b\n" || result["partition"] != "partition-12" {
-			t.Errorf("got exit code %d: %s, %v", code, out, err)
+		if err := json.Unmarshal([]byte(out), &result); err != nil {
+			t.Fatalf("--json: got exit code %d and %q, want JSON: %v", code, out, err)
+		}
+		if code != 0 {
+			t.Errorf("--json: got exit code %d, want 0", code)
+		}
+		for field, want := range map[string]string{"value": "a\x00b\n", "partition": "partition-12"} {
+			if got := result[field]; got != want {
+				t.Errorf("--json: got the %s %#v, want %q", field, got, want)
+			}
 		}
 
 		binary := newFakeNode(t, map[string]string{"GET /v1/kv/k": "\xff"}, 200)
@@ -224,8 +245,14 @@ func TestUsageErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			code, out, errOut := execute(t, "", c.args...)
-			if code != exitUsage || !strings.Contains(errOut, c.want) || out != "" {
-				t.Errorf("got exit code %d, want %d and %q: %q %q", code, exitUsage, c.want, out, errOut)
+			if code != exitUsage {
+				t.Errorf("got exit code %d, want %d: %s", code, exitUsage, errOut)
+			}
+			if !strings.Contains(errOut, c.want) {
+				t.Errorf("got %q, want %q in it", errOut, c.want)
+			}
+			if out != "" {
+				t.Errorf("got the output %q, want none", out)
 			}
 		})
 	}
@@ -277,8 +304,15 @@ func TestHelpAndVersion(t *testing.T) {
 	if code, out, _ := execute(t, "", "--help"); code != 0 || !strings.Contains(out, "recover") {
 		t.Errorf("got exit code %d: %s", code, out)
 	}
-	if code, out, _ := execute(t, "", "node", "--help"); code != 0 || !strings.Contains(out, "HOLDFAST_DATA_DIR") || !strings.Contains(out, "--coordinators") {
-		t.Errorf("got exit code %d: %s", code, out)
+
+	code, out, _ := execute(t, "", "node", "--help")
+	if code != 0 {
+		t.Errorf("node --help: got exit code %d, want 0", code)
+	}
+	for _, want := range []string{"HOLDFAST_DATA_DIR", "--coordinators"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("node --help: got %q, want %q in it", out, want)
+		}
 	}
 
 	_, asFlag, _ := execute(t, "", "node", "--help")
@@ -287,8 +321,15 @@ func TestHelpAndVersion(t *testing.T) {
 	}
 
 	_, asCommand, _ := execute(t, "", "version")
-	if code, out, _ := execute(t, "", "--version"); code != 0 || out != asCommand || !strings.HasPrefix(out, "holdfast ") {
-		t.Errorf("got exit code %d: %s", code, out)
+	code, out, _ = execute(t, "", "--version")
+	if code != 0 {
+		t.Errorf("--version: got exit code %d, want 0", code)
+	}
+	if out != asCommand {
+		t.Errorf("--version: got %q, want %q as from the command", out, asCommand)
+	}
+	if want := "holdfast "; !strings.HasPrefix(out, want) {
+		t.Errorf("--version: got %q, want it to begin with %q", out, want)
 	}
 
 	if code, out, _ := execute(t, "", "version", "--json"); code != 0 || !json.Valid([]byte(out)) {

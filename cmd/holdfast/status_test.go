@@ -50,14 +50,27 @@ Backups       no schedule
 					{"id":"n2","state":"live","membership":"draining","services":{"kv":"h:80"},"metadata":{"version":"1.2","role":"two words"}}]}`,
 					fmt.Sprintf(clusterJSON, "c1", "", "lagging"), c.verdict)}, http.StatusOK)
 
-				if code, out, errOut := execute(t, "", "status", "--server", server); code != c.code || out != head+c.want || errOut != "" {
-					t.Errorf("got exit code %d and\n%s%s\nwant %d and\n%s", code, out, errOut, c.code, head+c.want)
+				code, out, errOut := execute(t, "", "status", "--server", server)
+				if code != c.code {
+					t.Errorf("got exit code %d, want %d", code, c.code)
+				}
+				if out != head+c.want {
+					t.Errorf("got\n%s\nwant\n%s", out, head+c.want)
+				}
+				if errOut != "" {
+					t.Errorf("got %q on standard error, want nothing", errOut)
 				}
 
 				var got status.Status
-				if code, out, _ := execute(t, "", "status", "--json", "--server", server); code != c.code ||
-					json.Unmarshal([]byte(out), &got) != nil || len(got.Nodes) != 2 {
-					t.Errorf("--json: got exit code %d, want %d: %s", code, c.code, out)
+				code, out, _ = execute(t, "", "status", "--json", "--server", server)
+				if code != c.code {
+					t.Errorf("--json: got exit code %d, want %d", code, c.code)
+				}
+				if err := json.Unmarshal([]byte(out), &got); err != nil {
+					t.Fatalf("--json: got %q, want JSON: %v", out, err)
+				}
+				if len(got.Nodes) != 2 {
+					t.Errorf("--json: got %d nodes, want 2: %s", len(got.Nodes), out)
 				}
 			})
 		})

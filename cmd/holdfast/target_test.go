@@ -206,8 +206,17 @@ func TestServersAcceptTheConfigurationOfBundles(t *testing.T) {
 		if err := node.validateAddresses(node.HTTPAddr, node.PeerAddr); err != nil {
 			t.Error(err)
 		}
-		if node.Zone != zone || node.ClusterName != "007" || node.RedisAddr == "" || node.Coordinators[0] != "[2001:db8::1]:7081" {
-			t.Errorf("got %+v", node)
+		if node.Zone != zone {
+			t.Errorf("n%d: got the zone %q, want %q", i+1, node.Zone, zone)
+		}
+		if node.ClusterName != "007" {
+			t.Errorf("n%d: got the cluster name %q, want 007", i+1, node.ClusterName)
+		}
+		if node.RedisAddr == "" {
+			t.Errorf("n%d: got no Redis address, want one", i+1)
+		}
+		if got, want := node.Coordinators[0], "[2001:db8::1]:7081"; got != want {
+			t.Errorf("n%d: got %q as the first coordinator, want %q", i+1, got, want)
 		}
 
 		coordinator := parse("coordinator").Coordinator

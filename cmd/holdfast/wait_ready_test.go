@@ -24,9 +24,15 @@ func TestWaitReadyWaitsForState(t *testing.T) {
 		}))
 		defer server.Close()
 
-		if code, out, errOut := execute(t, "", "wait-ready", "--server", server.URL); code != exitOK ||
-			asked.Load() != 3 || !strings.Contains(out, "the replicas are up to date") {
-			t.Errorf("got exit code %d after %d requests, want 0 after 3: %s%s", code, asked.Load(), out, errOut)
+		code, out, errOut := execute(t, "", "wait-ready", "--server", server.URL)
+		if code != exitOK {
+			t.Errorf("got exit code %d, want 0: %s", code, errOut)
+		}
+		if got := asked.Load(); got != 3 {
+			t.Errorf("got %d requests, want 3", got)
+		}
+		if want := "the replicas are up to date"; !strings.Contains(out, want) {
+			t.Errorf("got %q, want %q in it", out, want)
 		}
 
 		asked.Store(-1000)

@@ -261,8 +261,14 @@ func TestConcurrentAdditionsGetDifferentIDs(t *testing.T) {
 		})
 	}
 	additions.Wait()
-	if cluster, err := Load(c.path("config/holdfast/shop")); err != nil || len(cluster.Nodes) != 11 || cluster.LastNode != 11 {
-		t.Errorf("got %+v, %v; want 11 nodes", cluster, err)
+
+	cluster, err := Load(c.path("config/holdfast/shop"))
+	must(t, err)
+	if len(cluster.Nodes) != 11 {
+		t.Errorf("got %d nodes, want 11: %+v", len(cluster.Nodes), cluster.Nodes)
+	}
+	if cluster.LastNode != 11 {
+		t.Errorf("got %d as the number of the last node, want 11", cluster.LastNode)
 	}
 }
 

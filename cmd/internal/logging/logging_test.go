@@ -58,8 +58,15 @@ func TestRepeatedRecordsAreSummarized(t *testing.T) {
 			time.Sleep(time.Minute / 310) //nolint:forbidigo // the bubble's clock
 		}
 		log.Close()
-		if lines := out.lines(); len(lines) != 2*7 || !strings.Contains(lines[2], "peer=c") || !strings.Contains(lines[2], "err=timeout records=") {
-			t.Errorf("got %d lines, want %d:\n%s", len(lines), 2*7, strings.Join(lines, "\n"))
+
+		lines := out.lines()
+		if len(lines) != 2*7 {
+			t.Fatalf("got %d lines, want %d:\n%s", len(lines), 2*7, strings.Join(lines, "\n"))
+		}
+		for _, want := range []string{"peer=c", "err=timeout records="} {
+			if !strings.Contains(lines[2], want) {
+				t.Errorf("got the summary %q, want %q in it", lines[2], want)
+			}
 		}
 	})
 }
@@ -74,10 +81,18 @@ func TestRecordsOfManyPartitionsBecomeOneLine(t *testing.T) {
 		}
 		log.Info("partition changed", "partition", "partition-5", "epoch", 3, "node", "n3")
 		time.Sleep(2 * partitionDelay) //nolint:forbidigo // the bubble's clock
+
 		all := strings.Join(out.lines(), "\n")
-		if len(out.lines()) != 2 || !strings.Contains(all, `node=n2 replicas="[n1 n2]" partitions=256 list="partition-0 partition-1 partition-2 `) ||
-			!strings.Contains(all+"\n", "partition=partition-5 epoch=3 node=n3\n") {
-			t.Errorf("got\n%s\nwant a summary of 256 partitions, and a line for partition-5", all)
+		if n := len(out.lines()); n != 2 {
+			t.Errorf("got %d lines, want 2:\n%s", n, all)
+		}
+		for _, want := range []string{
+			`node=n2 replicas="[n1 n2]" partitions=256 list="partition-0 partition-1 partition-2 `,
+			"partition=partition-5 epoch=3 node=n3\n",
+		} {
+			if !strings.Contains(all+"\n", want) {
+				t.Errorf("got\n%s\nwant %q in it", all, want)
+			}
 		}
 		log.Close()
 	})
@@ -174,8 +189,15 @@ func TestWriteErrorsAreCounted(t *testing.T) {
 	out.setError(nil)
 	log.Info("written")
 	log.writer.Flush(time.Minute)
-	if all := fmt.Sprint(out.lines()); !strings.Contains(all, "msg=written") || !strings.Contains(all, "lines=1") || strings.Contains(all, "msg=lost") {
-		t.Errorf("got %s, want the second line and one lost line", all)
+
+	all := fmt.Sprint(out.lines())
+	for _, want := range []string{"msg=written", "lines=1"} {
+		if !strings.Contains(all, want) {
+			t.Errorf("got %s, want %q in it", all, want)
+		}
+	}
+	if strings.Contains(all, "msg=lost") {
+		t.Errorf("got %s, want it without the lost line", all)
 	}
 	log.Close()
 }

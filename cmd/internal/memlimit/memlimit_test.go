@@ -38,9 +38,14 @@ func TestBudgetsLeaveRoomForSignedTokens(t *testing.T) {
 		c := dataplane.Config{Executors: 1, RedisAddr: test.redisAddr}.WithDefaults()
 		c.Authorization.Enabled = true
 		err := FitBudgets(&c, test.limit*testMiB, 3)
-		if err != nil || c.MemtableSize/testMiB != test.memtable || c.Limits.TokenMemory()/testMiB != test.cache {
-			t.Errorf("got a memtable of %d MiB, a cache of %d MiB and error %v, want %+v",
-				c.MemtableSize/testMiB, c.Limits.TokenMemory()/testMiB, err, test)
+		if err != nil {
+			t.Errorf("%+v: %v", test, err)
+		}
+		if got := c.MemtableSize / testMiB; got != test.memtable {
+			t.Errorf("%+v: got a memtable of %d MiB, want %d", test, got, test.memtable)
+		}
+		if got := c.Limits.TokenMemory() / testMiB; got != test.cache {
+			t.Errorf("%+v: got a cache of %d MiB, want %d", test, got, test.cache)
 		}
 	}
 }
