@@ -123,9 +123,20 @@ func TestCredentials(t *testing.T) {
 	}
 
 	c, err := policy.Authenticate(Identity{Name: "client/other"}, now)
-	if err != nil || c.CheckKey(Read, "a") == nil || c.CheckPrefix(List, "") == nil ||
-		c.CheckCapability(View) == nil || c.CheckCapability(NoCapability) != nil {
-		t.Errorf("a client without a role: got %v or a permission, want none", err)
+	if err != nil {
+		t.Fatalf("a client without a role: %v", err)
+	}
+	if c.CheckKey(Read, "a") == nil {
+		t.Error("a client without a role may read a key, want a denial")
+	}
+	if c.CheckPrefix(List, "") == nil {
+		t.Error("a client without a role may list keys, want a denial")
+	}
+	if c.CheckCapability(View) == nil {
+		t.Error("a client without a role has the capability view, want a denial")
+	}
+	if err := c.CheckCapability(NoCapability); err != nil {
+		t.Errorf("a client without a role: got %v where no capability is required, want nil", err)
 	}
 }
 
@@ -139,8 +150,15 @@ func TestRenew(t *testing.T) {
 	}
 
 	narrowed := mustApply(t, policy, SetRole{Role{Name: "reader", Grants: []Grant{{"a/b/", Read}}}})
-	if renewed, err := narrowed.Renew(&caller, now); err != nil || renewed.CheckKey(Read, "a/x") == nil || renewed.CheckKey(Read, "a/b/x") != nil {
-		t.Errorf("narrowed role: got %+v, %v, want only the new permissions", renewed, err)
+	renewed, err := narrowed.Renew(&caller, now)
+	if err != nil {
+		t.Fatalf("narrowed role: %v", err)
+	}
+	if renewed.CheckKey(Read, "a/x") == nil {
+		t.Error("narrowed role: the caller may still read a/x, want a denial")
+	}
+	if err := renewed.CheckKey(Read, "a/b/x"); err != nil {
+		t.Errorf("narrowed role: got %v, want the permission to read a/b/x", err)
 	}
 	if caller.CheckKey(Read, "a/x") != nil {
 		t.Error("the change affected a caller of the old policy")
@@ -195,8 +213,12 @@ func TestRejectedChanges(t *testing.T) {
 		{RevokeCertificate{Revocation{Subject: "0ab"}}, ErrInvalid, "zeros"},
 		{UnrevokeCertificate{"ab"}, ErrNotFound, "ab"},
 	} {
-		if next, err := policy.Apply(test.change, 99, now); !errors.Is(err, test.want) || !strings.Contains(err.Error(), test.text) || next != nil {
+		next, err := policy.Apply(test.change, 99, now)
+		if !errors.Is(err, test.want) || !strings.Contains(err.Error(), test.text) {
 			t.Errorf("%+v: got %v, want %v with %q", test.change, err, test.want, test.text)
+		}
+		if next != nil {
+			t.Errorf("%+v: got the policy %+v, want nil", test.change, next)
 		}
 	}
 }
@@ -307,8 +329,15 @@ func TestCertificateSubjects(t *testing.T) {
 		"0123456789ABCDEF0": {"123456789abcdef0", "123456789abcdef0"},
 	} {
 		var got CertificateSubject
-		if err := got.UnmarshalText([]byte(text)); err != nil || string(got) != want.subject || got.String() != want.text {
-			t.Errorf("%s: got %q with the text %s, %v, want %+v", text, string(got), got, err, want)
+		if err := got.UnmarshalText([]byte(text)); err != nil {
+			t.Errorf("%s: %v", text, err)
+			continue
+		}
+		if string(got) != want.subject {
+			t.Errorf("%s: got the subject %q, want %q", text, string(got), want.subject)
+		}
+		if got.String() != want.text {
+			t.Errorf("%s: got the text %q, want %q", text, got.String(), want.text)
 		}
 	}
 

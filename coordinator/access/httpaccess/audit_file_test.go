@@ -39,8 +39,15 @@ func TestAuditLogOnFullDisk(t *testing.T) {
 	audit.Info("lost")
 	disk.room = 1000
 	audit.Info("whole")
-	if lost != 2 || strings.Count(logged.String(), "level=ERROR") != 1 || !strings.Contains(logged.String(), "no space left") {
-		t.Errorf("got %d lost lines and the log %q, want 2 and one error", lost, logged.String())
+
+	if lost != 2 {
+		t.Errorf("got %d lost lines, want 2", lost)
+	}
+	if n := strings.Count(logged.String(), "level=ERROR"); n != 1 {
+		t.Errorf("got %d errors in the log, want 1: %s", n, &logged)
+	}
+	if want := "no space left"; !strings.Contains(logged.String(), want) {
+		t.Errorf("got the log %q, want %q in it", &logged, want)
 	}
 	if lines := strings.Split(disk.String(), "\n"); len(lines) != 3 || !strings.HasPrefix(lines[1], `{"time"`) {
 		t.Errorf("got %q, want the whole line on a line of its own", lines)

@@ -203,11 +203,30 @@ func TestAuthorizationOff(t *testing.T) {
 		s := a.Session(r)
 		ctx, end := s.Follow(r.Context(), nil)
 		defer end()
-		called = s.CheckKey(access.Write, "k") == nil && s.CheckPrefix(access.List, "") == nil &&
-			s.MayRead("k") && s.MayView() && ctx == r.Context() && s.Role() == ""
+		called = true
+
+		if err := s.CheckKey(access.Write, "k"); err != nil {
+			t.Errorf("CheckKey() = %v, want nil", err)
+		}
+		if err := s.CheckPrefix(access.List, ""); err != nil {
+			t.Errorf("CheckPrefix() = %v, want nil", err)
+		}
+		if !s.MayRead("k") {
+			t.Error("MayRead() = false, want true")
+		}
+		if !s.MayView() {
+			t.Error("MayView() = false, want true")
+		}
+
+		if ctx != r.Context() {
+			t.Error("Follow returned another context, want that of the request")
+		}
+		if got := s.Role(); got != "" {
+			t.Errorf("Role() = %q, want none", got)
+		}
 	}).ServeHTTP(nil, httptest.NewRequest("GET", "/", http.NoBody))
 	if !called {
-		t.Error("something is not allowed")
+		t.Error("the handler was not called")
 	}
 
 	a.SetPolicy(nil)
@@ -351,8 +370,14 @@ func TestAuditLog(t *testing.T) {
 	}
 	s.Close()
 	lines := strings.Split(strings.TrimSpace(s.audited(t)[before:]), "\n")
-	if len(lines) != auditedDenials+1 || !strings.Contains(lines[0], `"caller":"token/aeaaaaaa"`) || !strings.Contains(lines[auditedDenials], `"requests":5`) {
-		t.Errorf("got %d lines, the first %s, the last %s, want %d and a summary", len(lines), lines[0], lines[len(lines)-1], auditedDenials)
+	if len(lines) != auditedDenials+1 {
+		t.Fatalf("got %d lines, want %d denials and a summary: %q", len(lines), auditedDenials, lines)
+	}
+	if want := `"caller":"token/aeaaaaaa"`; !strings.Contains(lines[0], want) {
+		t.Errorf("got the first denial %s, want %s in it", lines[0], want)
+	}
+	if want := `"requests":5`; !strings.Contains(lines[auditedDenials], want) {
+		t.Errorf("got the summary %s, want %s in it", lines[auditedDenials], want)
 	}
 }
 

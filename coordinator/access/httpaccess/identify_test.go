@@ -44,8 +44,15 @@ func TestOpen(t *testing.T) {
 	}
 
 	const want = `"caller":"token/aeaaaaaa","addr":"192.0.2.1","protocol":"redis","command":"get"`
-	if got := s.audited(t); strings.Count(got, "\n") != 4 || !strings.Contains(got, want) || strings.Contains(got, s.token[12:]) {
-		t.Errorf("got %s, want 4 denials, %s, and no secret", got, want)
+	log := s.audited(t)
+	if n := strings.Count(log, "\n"); n != 4 {
+		t.Errorf("got %d lines in the audit log, want 4 denials: %s", n, log)
+	}
+	if !strings.Contains(log, want) {
+		t.Errorf("got the audit log %s, want %s in it", log, want)
+	}
+	if strings.Contains(log, s.token[12:]) {
+		t.Errorf("the audit log has the secret: %s", log)
 	}
 
 	if got, err := (*Authorizer)(nil).Open(t.Context(), Client{}); got != nil || err != nil {
@@ -83,8 +90,14 @@ func TestSessionHasNoPermissionsAfterFailedRenew(t *testing.T) {
 		}
 		check := func(when string, want bool) {
 			t.Helper()
-			if err := session.Renew(); (err == nil) != want || session.MayRead("a/1") != want || session.MayView() != want {
-				t.Errorf("%s: got %v, read %v, view %v, want permissions: %v", when, err, session.MayRead("a/1"), session.MayView(), want)
+			if err := session.Renew(); (err == nil) != want {
+				t.Errorf("%s: Renew() = %v, want success: %v", when, err, want)
+			}
+			if got := session.MayRead("a/1"); got != want {
+				t.Errorf("%s: MayRead(a/1) = %v, want %v", when, got, want)
+			}
+			if got := session.MayView(); got != want {
+				t.Errorf("%s: MayView() = %v, want %v", when, got, want)
 			}
 		}
 
