@@ -56,8 +56,14 @@ func TestPaths(t *testing.T) {
 	} {
 		w := request(test.method, test.path)
 		h := w.Header()
-		if w.Code != test.status || h.Get("Cache-Control") != test.caching || !strings.HasPrefix(h.Get("Content-Type"), test.contentType) {
-			t.Errorf("got %d %v, want %+v", w.Code, h, test)
+		if w.Code != test.status {
+			t.Errorf("%s %s: got status %d, want %d", test.method, test.path, w.Code, test.status)
+		}
+		if got := h.Get("Cache-Control"); got != test.caching {
+			t.Errorf("%s %s: got Cache-Control %q, want %q", test.method, test.path, got, test.caching)
+		}
+		if got := h.Get("Content-Type"); !strings.HasPrefix(got, test.contentType) {
+			t.Errorf("%s %s: got Content-Type %q, want %q", test.method, test.path, got, test.contentType)
 		}
 		if keepsSandbox := h.Get("Content-Security-Policy") == "sandbox"; keepsSandbox == (test.status == 200) {
 			t.Errorf("%s: got %v, want the sandbox unless the response is a file of the page", test.path, h)
@@ -107,8 +113,17 @@ func TestCompression(t *testing.T) {
 		}
 
 		got, err := io.ReadAll(body)
-		if h := w.Header(); err != nil || !bytes.Equal(got, want) || (h.Get("Content-Encoding") == "gzip") != compresses || h.Get("Vary") != "Accept-Encoding" {
-			t.Errorf("Accept-Encoding %q: got %d bytes with %v, %v, want the file", accepted, len(got), h, err)
+		if err != nil {
+			t.Fatalf("Accept-Encoding %q: %v", accepted, err)
+		}
+		if !bytes.Equal(got, want) {
+			t.Errorf("Accept-Encoding %q: got a body of %d bytes, want the file of %d", accepted, len(got), len(want))
+		}
+		if got := w.Header().Get("Content-Encoding"); (got == "gzip") != compresses {
+			t.Errorf("Accept-Encoding %q: got Content-Encoding %q, want gzip: %v", accepted, got, compresses)
+		}
+		if got := w.Header().Get("Vary"); got != "Accept-Encoding" {
+			t.Errorf("Accept-Encoding %q: got Vary %q, want Accept-Encoding", accepted, got)
 		}
 	}
 }

@@ -695,8 +695,19 @@ func TestFindingsSayWhatToDo(t *testing.T) {
 			for _, f := range d.Findings {
 				findings = append(findings, fmt.Sprint(f.Severity, " ", f.Code))
 				text += strings.Join([]string{f.Title, f.Detail, f.ToDo, f.Wait, f.Risk}, "\n") + "\n"
-				if f.Title == "" || f.ToDo == "" || f.Nodes == nil || (f.Runbook == "" && f.Severity != status.Info) {
-					t.Errorf("got %+v, want a title, a remedy, a list of nodes and a runbook", f)
+
+				if f.Title == "" {
+					t.Errorf("%s has no title, want one", f.Code)
+				}
+				if f.ToDo == "" {
+					t.Errorf("%s has no remedy, want one", f.Code)
+				}
+				if f.Nodes == nil {
+					t.Errorf("%s has nil as its nodes, want a list", f.Code)
+				}
+
+				if f.Runbook == "" && f.Severity != status.Info {
+					t.Errorf("%s has no runbook, want one for the severity %v", f.Code, f.Severity)
 				}
 				if f.Runbook != "" && !strings.Contains(runbooks, "## "+f.Runbook+"\n") {
 					t.Errorf("docs/operate/runbooks.md has no heading %q", f.Runbook)

@@ -205,8 +205,17 @@ func TestStuckServersDelayOnlyTheFirstStatus(t *testing.T) {
 				want = pageTimeout
 			}
 			s, took := g.status("")
-			if took != want || s.Source != "" || s.Nodes[0].Stats == nil || s.Nodes[1].Stats != nil {
-				t.Errorf("status %d took %v, want %v, and the stats of n1 without those of n2: %+v", i, took, want, s)
+			if took != want {
+				t.Errorf("status %d took %v, want %v", i, took, want)
+			}
+			if s.Source != "" {
+				t.Errorf("status %d has the source %q, want none", i, s.Source)
+			}
+			if s.Nodes[0].Stats == nil {
+				t.Errorf("status %d has no stats of n1, want them", i)
+			}
+			if got := s.Nodes[1].Stats; got != nil {
+				t.Errorf("status %d has the stats %+v of n2, want none", i, got)
 			}
 			pass(time.Second)
 		}
@@ -289,8 +298,15 @@ func TestNodeKeepsEventsWithoutCoordinators(t *testing.T) {
 		pass(time.Hour)
 		var got mapjson.Events
 		json.Unmarshal(g.get("/v1/events", "").Body.Bytes(), &got)
-		if n := len(got.Events); n != state.MaxEvents || got.LastEvent != 2100 || got.Events[0].ID != 2100 || got.Events[n-1].ID != 101 {
-			t.Errorf("got %d events up to %d, want 2100 down to 101", n, got.LastEvent)
+		n := len(got.Events)
+		if n != state.MaxEvents {
+			t.Fatalf("got %d events, want %d", n, state.MaxEvents)
+		}
+		if got.LastEvent != 2100 {
+			t.Errorf("got %d as the last event, want 2100", got.LastEvent)
+		}
+		if newest, oldest := got.Events[0].ID, got.Events[n-1].ID; newest != 2100 || oldest != 101 {
+			t.Errorf("got the events %d down to %d, want 2100 down to 101", newest, oldest)
 		}
 
 		if w := g.get("/v1/events?kind=typo", ""); w.Code != http.StatusBadRequest {
@@ -332,9 +348,18 @@ func TestStatusOfOldMapIsDegraded(t *testing.T) {
 		g := newGathering(t, 4)
 		g.leader.Cluster.MapVersion++
 		g.coordinator.value.Store(*g.leader)
-		if s, took := g.status("?fresh=true"); !s.IsDegraded() || s.Findings[0].Code != "old-map" || took != mapTimeout {
-			t.Errorf("got %+v after %v, want old-map after a wait for the map", s.Findings, took)
+
+		s, took := g.status("?fresh=true")
+		if !s.IsDegraded() {
+			t.Fatalf("got the findings %+v, want a degraded status", s.Findings)
 		}
+		if got := s.Findings[0].Code; got != "old-map" {
+			t.Errorf("got %s as the first finding, want old-map", got)
+		}
+		if took != mapTimeout {
+			t.Errorf("the status took %v, want a wait of %v for the map", took, mapTimeout)
+		}
+
 		g.m.Version++
 		if s, _ := g.status("?fresh=true"); s.IsDegraded() {
 			t.Errorf("with the leader's map: got %+v, want no finding", s.Findings)

@@ -42,8 +42,15 @@ func readsReport(node partition.NodeID, run string, from int64, age float64, rea
 func wantNewestReads(t *testing.T, got *status.Traffic, end int64, count int, want string) {
 	t.Helper()
 	text, _ := json.Marshal(got.Reads[status.TrafficSteps-count:])
-	if len(got.Time) != status.TrafficSteps || got.Time[status.TrafficSteps-1] != end || string(text) != want {
-		t.Errorf("got %s until %d, want %s until %d", text, got.Time[len(got.Time)-1], want, end)
+	if string(text) != want {
+		t.Errorf("got the reads %s, want %s", text, want)
+	}
+
+	if len(got.Time) != status.TrafficSteps {
+		t.Fatalf("got %d times, want %d", len(got.Time), status.TrafficSteps)
+	}
+	if last := got.Time[status.TrafficSteps-1]; last != end {
+		t.Errorf("got reads until %d, want until %d", last, end)
 	}
 }
 

@@ -53,8 +53,15 @@ func TestProfiles(t *testing.T) {
 	t.Parallel()
 	s := serve(t, true)
 	for _, profile := range []string{"allocs", "block", "goroutine", "heap", "mutex", "threadcreate"} {
-		if r, body := get(t, s, profile); r.StatusCode != http.StatusOK || !strings.Contains(body, "count") || r.Header.Get("Cache-Control") != "no-store" {
-			t.Errorf("%s: got %d %.100q with %v, want a profile that is not stored", profile, r.StatusCode, body, r.Header)
+		r, body := get(t, s, profile)
+		if r.StatusCode != http.StatusOK {
+			t.Errorf("%s: got status %d, want 200", profile, r.StatusCode)
+		}
+		if !strings.Contains(body, "count") {
+			t.Errorf("%s: got %.100q, want a profile with counts", profile, body)
+		}
+		if got := r.Header.Get("Cache-Control"); got != "no-store" {
+			t.Errorf("%s: got Cache-Control %q, want no-store", profile, got)
 		}
 	}
 
@@ -73,12 +80,26 @@ func TestProfiles(t *testing.T) {
 		}()
 	}
 
-	if first := <-results; first.response.StatusCode != http.StatusTooManyRequests ||
-		!strings.Contains(first.body, "profile-in-progress") || first.response.Header.Get("Retry-After") != "1" {
-		t.Errorf("second profile: got %d %.100q, want 429 with Retry-After", first.response.StatusCode, first.body)
+	first := <-results
+	if got := first.response.StatusCode; got != http.StatusTooManyRequests {
+		t.Errorf("second profile: got status %d, want 429", got)
 	}
-	if last := <-results; last.response.StatusCode != http.StatusOK || !strings.Contains(last.body, "cpu") || last.after < 3*time.Second {
-		t.Errorf("CPU profile of 3 s: got %d %.100q after %v", last.response.StatusCode, last.body, last.after)
+	if want := "profile-in-progress"; !strings.Contains(first.body, want) {
+		t.Errorf("second profile: got %.100q, want %q in it", first.body, want)
+	}
+	if got := first.response.Header.Get("Retry-After"); got != "1" {
+		t.Errorf("second profile: got Retry-After %q, want 1", got)
+	}
+
+	last := <-results
+	if got := last.response.StatusCode; got != http.StatusOK {
+		t.Errorf("CPU profile: got status %d, want 200", got)
+	}
+	if want := "cpu"; !strings.Contains(last.body, want) {
+		t.Errorf("CPU profile: got %.100q, want %q in it", last.body, want)
+	}
+	if last.after < 3*time.Second {
+		t.Errorf("CPU profile: got it after %v, want at least 3s", last.after)
 	}
 
 	// The runtime records waits only during such a profile.
@@ -142,8 +163,14 @@ func TestRejections(t *testing.T) {
 		w := httptest.NewRecorder()
 		router.ServeHTTP(w, r)
 
-		if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil || got.Code != test.code || !strings.Contains(got.Detail, test.detail) {
-			t.Errorf("%+v: got %+v", test, got)
+		if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil {
+			t.Fatalf("%s from %s: got %.100q, want JSON: %v", test.path, test.from, w.Body, err)
+		}
+		if got.Code != test.code {
+			t.Errorf("%s from %s: got the code %q, want %q", test.path, test.from, got.Code, test.code)
+		}
+		if !strings.Contains(got.Detail, test.detail) {
+			t.Errorf("%s from %s: got the detail %q, want %q in it", test.path, test.from, got.Detail, test.detail)
 		}
 	}
 }

@@ -141,9 +141,10 @@ func TestAuditLogHasAddressOfCaller(t *testing.T) {
 
 		log := n1.audited(t)
 		first, _, _ := strings.Cut(log, "\n")
-		if !strings.Contains(first, `"addr":"192.0.2.7"`) || !strings.Contains(first, `"via":"coordinator/c1"`) ||
-			!strings.Contains(first, `"caller":"token/`) {
-			t.Errorf("got %s, want the caller, its address and the relaying server", first)
+		for _, want := range []string{`"addr":"192.0.2.7"`, `"via":"coordinator/c1"`, `"caller":"token/`} {
+			if !strings.Contains(first, want) {
+				t.Errorf("got %s, want %s in it", first, want)
+			}
 		}
 		if strings.Contains(log, "198.51.100.") {
 			t.Errorf("a client has chosen its address: %s", log)
@@ -182,10 +183,22 @@ func TestRequestAndResponseAreUnchanged(t *testing.T) {
 		response := b.open(c1, "PUT", path, strings.NewReader("value"), "Idempotency-Key", "k", "Origin", "https://"+c1.Addr, "Expect", "100-continue")
 		got, err := io.ReadAll(response.Body)
 		must(t, err)
+		if response.StatusCode != 507 {
+			t.Errorf("got status %d, want 507", response.StatusCode)
+		}
+		if want := path + " k value"; string(got) != want {
+			t.Errorf("got the body %q, want %q", got, want)
+		}
+
 		h := response.Header
-		if response.StatusCode != 507 || string(got) != path+" k value" || h.Get("Content-Encoding") != "gzip" || h.Get("Retry-After") != "7" ||
-			h.Get("Holdfast-Node") != "n1" || len(h["Content-Security-Policy"]) != 1 {
-			t.Errorf("got %d %v %s, want the node's response", response.StatusCode, h, got)
+		wantHeaders := map[string]string{"Content-Encoding": "gzip", "Retry-After": "7", "Holdfast-Node": "n1"}
+		for name, want := range wantHeaders {
+			if got := h.Get(name); got != want {
+				t.Errorf("got %s %q, want %q", name, got, want)
+			}
+		}
+		if got := h["Content-Security-Policy"]; len(got) != 1 {
+			t.Errorf("got Content-Security-Policy %q, want one value", got)
 		}
 
 		raw, err := b.client.connect(context.WithValue(t.Context(), serverKey{}, c1.Server), "tcp", "")

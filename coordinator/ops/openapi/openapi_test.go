@@ -21,8 +21,14 @@ func TestOpenAPIDocumentIsValid(t *testing.T) {
 	t.Parallel()
 	for path, item := range openapitest.Load(t).Paths.Map() {
 		for method, operation := range item.Operations() {
-			if len(operation.Tags) == 0 || operation.OperationID == "" || operation.Summary == "" {
-				t.Errorf("%s %s: got tags %q, operationId %q and summary %q, want each", method, path, operation.Tags, operation.OperationID, operation.Summary)
+			if len(operation.Tags) == 0 {
+				t.Errorf("%s %s has no tags, want at least one", method, path)
+			}
+			if operation.OperationID == "" {
+				t.Errorf("%s %s has no operationId, want one", method, path)
+			}
+			if operation.Summary == "" {
+				t.Errorf("%s %s has no summary, want one", method, path)
 			}
 		}
 	}
