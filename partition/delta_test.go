@@ -96,9 +96,16 @@ func TestDeltaHasOnlyChanges(t *testing.T) {
 	next.Partitions = slices.Clone(m.Partitions)
 	next.Partitions[2].Epoch++
 	d := NewDelta(m, &next)
-	if len(d.Partitions) != 1 || d.Partitions[0].ID != 2 || d.Cluster != nil || len(d.Nodes)+len(d.RemovedNodes) > 0 {
-		t.Errorf("got %+v, want only partition 2", d)
+	if len(d.Partitions) != 1 || d.Partitions[0].ID != 2 {
+		t.Errorf("got the partitions %+v, want only partition 2", d.Partitions)
 	}
+	if d.Cluster != nil {
+		t.Errorf("got the cluster %+v, want nil", d.Cluster)
+	}
+	if len(d.Nodes)+len(d.RemovedNodes) > 0 {
+		t.Errorf("got the nodes %+v and the removed nodes %v, want none", d.Nodes, d.RemovedNodes)
+	}
+
 	got, err := m.Apply(d)
 	if err != nil {
 		t.Fatal(err)

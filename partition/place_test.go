@@ -64,8 +64,15 @@ func checkPlacement(t *rapid.T, nodes []Node, s Settings, list []Configuration) 
 		t.Fatal(err)
 	}
 	for i := range list {
-		if c := &list[i]; c.Epoch != 1 || len(c.Replicas) != s.ReplicationFactor || c.Primary == "" {
-			t.Fatalf("got %+v, want epoch 1, %d replicas and a primary", c, s.ReplicationFactor)
+		c := &list[i]
+		if c.Epoch != 1 {
+			t.Fatalf("%v has epoch %d, want 1", c.ID, c.Epoch)
+		}
+		if len(c.Replicas) != s.ReplicationFactor {
+			t.Fatalf("%v has the replicas %v, want %d", c.ID, c.Replicas, s.ReplicationFactor)
+		}
+		if c.Primary == "" {
+			t.Fatalf("%v has no primary, want one", c.ID)
 		}
 	}
 }
@@ -138,8 +145,14 @@ func TestPlaceInEvenZones(t *testing.T) {
 		}
 
 		replicas, primaries, inZone := countReplicas(nodes, list)
-		if spreadOf(replicas) > 1 || spreadOf(primaries) > 1 || inZone > 1 {
-			t.Fatalf("uneven: replicas %v, primaries %v, up to %d of a partition in one zone", replicas, primaries, inZone)
+		if spreadOf(replicas) > 1 {
+			t.Fatalf("got the replica counts %v, want them within 1 of each other", replicas)
+		}
+		if spreadOf(primaries) > 1 {
+			t.Fatalf("got the primary counts %v, want them within 1 of each other", primaries)
+		}
+		if inZone > 1 {
+			t.Fatalf("got %d replicas of a partition in one zone, want at most 1", inZone)
 		}
 	})
 }

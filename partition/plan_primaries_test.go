@@ -15,9 +15,18 @@ func TestPlanRelievesFullNodes(t *testing.T) {
 	placeOn(m, 1, "n02", "n03") // the partition lacks one replica
 	full := func(id NodeID) bool { return id == "n01" || id == "n02" }
 	moves := Plan(m, PlanOptions{IsFull: full})
-	if len(moves) != 3 || moves[0].Primary != "n03" || moves[1].Primary != "n03" || moves[2].To != "n04" {
-		t.Errorf("got %v, want n03 as the primary of both and a replica on n04", moves)
+	if len(moves) != 3 {
+		t.Fatalf("got the moves %v, want 3", moves)
 	}
+	for _, v := range moves[:2] {
+		if v.Primary != "n03" {
+			t.Errorf("got %v, want n03 as the primary", v)
+		}
+	}
+	if moves[2].To != "n04" {
+		t.Errorf("got %v, want a replica on n04", moves[2])
+	}
+
 	placeOn(m, 0, "n01", "n02")
 	for _, v := range Plan(m, PlanOptions{IsFull: full}) {
 		if (v.Primary != "" && v.Partition == 0) || full(v.To) {
@@ -90,9 +99,13 @@ func TestPlanReplacesLearnerOnFullNode(t *testing.T) {
 	full := []NodeID{"n03"}
 	o := PlanOptions{IsFull: func(id NodeID) bool { return slices.Contains(full, id) }}
 	moves := Plan(m, o)
-	if len(moves) != 1 || moves[0].From != "n03" || moves[0].To != "n04" {
-		t.Errorf("got %v, want a move from n03 to n04", moves)
+	if len(moves) != 1 {
+		t.Fatalf("got the moves %v, want 1", moves)
 	}
+	if v := moves[0]; v.From != "n03" || v.To != "n04" {
+		t.Errorf("got a move from %q to %q, want one from n03 to n04", v.From, v.To)
+	}
+
 	full = append(full, "n04")
 	if moves := Plan(m, o); len(moves) > 0 {
 		t.Errorf("planned %v, but no node has free space", moves)

@@ -88,8 +88,11 @@ func TestMissingReplicaIsAddedToZoneAboveLimit(t *testing.T) {
 	last := m.Nodes[3].ID
 	m.Nodes = nodesIn("a", "a", "a", "a", "b", "b")
 	moves := Plan(m, PlanOptions{IsFull: func(id NodeID) bool { return id > last }})
-	if len(moves) != 1 || moves[0].From != "" || moves[0].To != last {
-		t.Errorf("got %v, want only another replica on %s", moves, last)
+	if len(moves) != 1 {
+		t.Fatalf("got the moves %v, want 1", moves)
+	}
+	if v := moves[0]; v.From != "" || v.To != last {
+		t.Errorf("got a move from %q to %q, want only another replica on %s", v.From, v.To, last)
 	}
 }
 
@@ -245,8 +248,13 @@ func TestPlanPrefersLearnersAndSecondaries(t *testing.T) {
 		placeOn(m, 0, inSync...)
 		n, _ := m.Node(learner)
 		m.Partitions[0].Learners = []Replica{{Node: learner, Store: n.Store}}
-		if moves := Plan(m, PlanOptions{}); len(moves) != 1 || moves[0].From != learner || moves[0].To != "" {
-			t.Errorf("got %v, want the learner on %s removed", moves, learner)
+
+		moves := Plan(m, PlanOptions{})
+		if len(moves) != 1 {
+			t.Fatalf("learner on %s: got the moves %v, want 1", learner, moves)
+		}
+		if v := moves[0]; v.From != learner || v.To != "" {
+			t.Errorf("got a move from %q to %q, want the learner on %s removed", v.From, v.To, learner)
 		}
 	}
 

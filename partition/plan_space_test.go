@@ -40,8 +40,14 @@ func TestShortNodeShedsLargestReplicasThatFit(t *testing.T) {
 		for _, v := range e.Moves {
 			got = append(got, v.Partition)
 		}
-		if !slices.Equal(got, test.want) || len(e.Unplaced) != test.unplaced || (len(e.Obstacles) > 0) != (test.shortage > 0) {
-			t.Errorf("%+v: got %+v", test, e)
+		if !slices.Equal(got, test.want) {
+			t.Errorf("%+v: got moves of %v, want %v", test, got, test.want)
+		}
+		if len(e.Unplaced) != test.unplaced {
+			t.Errorf("%+v: got the unplaced partitions %v, want %d", test, e.Unplaced, test.unplaced)
+		}
+		if want := test.shortage > 0; (len(e.Obstacles) > 0) != want {
+			t.Errorf("%+v: got the obstacles %q, want some: %t", test, e.Obstacles, want)
 		}
 	}
 }
@@ -51,8 +57,14 @@ func TestDrainWithoutSpaceIsExplained(t *testing.T) {
 	m := spaceMap(t, 2, 8, 1)
 	m.Nodes[0].Membership = Draining
 	e := Explain(m, PlanOptions{Size: func(ID) int64 { return 100 }, Space: map[NodeID]Space{"n2": {Available: 99}}})
-	if len(e.Moves) > 0 || len(e.Unplaced) != 4 || !slices.Contains(e.Obstacles, "n2 has disk space for only 4 of its share of 8 replicas") {
-		t.Errorf("got %+v, want four unplaced partitions, and n2 as the obstacle", e)
+	if len(e.Moves) > 0 {
+		t.Errorf("got the moves %v, want none", e.Moves)
+	}
+	if len(e.Unplaced) != 4 {
+		t.Errorf("got the unplaced partitions %v, want 4", e.Unplaced)
+	}
+	if want := "n2 has disk space for only 4 of its share of 8 replicas"; !slices.Contains(e.Obstacles, want) {
+		t.Errorf("got the obstacles %q, want %q among them", e.Obstacles, want)
 	}
 }
 

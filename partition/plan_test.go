@@ -38,8 +38,14 @@ func applyMoves(t rapid.TB, m *Map, moves []Move) *Map {
 
 		if v.To != "" {
 			n, known := next.Node(v.To)
-			if !known || n.Membership != Active || c.Contains(v.To) {
-				t.Fatalf("%v: the node cannot take the replica: %+v", v, c)
+			if !known {
+				t.Fatalf("%v: the node is not in the map", v)
+			}
+			if n.Membership != Active {
+				t.Fatalf("%v: the node is %v, want it active", v, n.Membership)
+			}
+			if c.Contains(v.To) {
+				t.Fatalf("%v: the node has a replica already: %+v", v, c)
 			}
 			c.Replicas = append(slices.Clone(c.Replicas), Replica{Node: v.To, Store: n.Store})
 			slices.SortFunc(c.Replicas, compareReplicas)

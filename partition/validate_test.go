@@ -93,9 +93,12 @@ func TestValidateReportsAllErrors(t *testing.T) {
 	m.Partitions[0].Epoch = 0
 	m.Partitions[1].Primary = "n09"
 	err := m.Validate()
-	if err == nil || !strings.Contains(err.Error(), "partition-0") || !strings.Contains(err.Error(), "partition-1") {
-		t.Errorf("got %v, want errors for both partitions", err)
+	for _, want := range []string{"partition-0", "partition-1"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want an error for %s", err, want)
+		}
 	}
+
 	if err := (Settings{Partitions: -1, ReplicationFactor: 3, MinInSync: 9, ExpectNodes: 1}).Validate(); err == nil ||
 		strings.Count(err.Error(), "\n") != 2 {
 		t.Errorf("got %v, want three errors", err)

@@ -23,8 +23,15 @@ func FuzzKeyInJSON(f *testing.F) {
 			t.Fatal(err)
 		}
 		var back Location
-		if err := json.Unmarshal(text, &back); err != nil || string(back.Bytes()) != string(key) || back.Partition != 5 {
-			t.Fatalf("got %q, %v from %s, want %q", back.Bytes(), err, text, key)
+		if err := json.Unmarshal(text, &back); err != nil {
+			t.Fatalf("decode %s: %v", text, err)
+		}
+
+		if string(back.Bytes()) != string(key) {
+			t.Fatalf("got the key %q from %s, want %q", back.Bytes(), text, key)
+		}
+		if back.Partition != 5 {
+			t.Fatalf("got partition %d from %s, want 5", back.Partition, text)
 		}
 		if readable := strings.Contains(string(text), `"key":`); readable == strings.Contains(string(text), `"key_base64":`) {
 			t.Fatalf("got %s for %q, want exactly one key field", text, key)
