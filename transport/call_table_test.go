@@ -1,6 +1,9 @@
 package transport
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 func TestCallTable(t *testing.T) {
 	t.Parallel()
@@ -21,8 +24,14 @@ func TestCallTable(t *testing.T) {
 	}
 
 	again := add(3, 200, 20)
-	if again == first || table.remove(first) != nil || len(table.slots) != 2 {
-		t.Fatal("want the free slot to be reused with another ID")
+	if again == first {
+		t.Fatalf("got the ID %d again, want another one", again)
+	}
+	if table.remove(first) != nil {
+		t.Fatal("the old ID removed the new call, want nil")
+	}
+	if len(table.slots) != 2 {
+		t.Fatalf("got %d slots, want 2 because the free slot is reused", len(table.slots))
 	}
 	if table.remove(12345) != nil {
 		t.Fatal("removed a call that does not exist")
@@ -35,15 +44,24 @@ func TestCallTable(t *testing.T) {
 	}
 	run(table.expire(49))
 	run(table.expire(50))
-	if len(ended) != 1 || ended[0] != 2 || table.earliest != 200 {
-		t.Fatalf("ended calls %v, next deadline %d; want call 2 and 200", ended, table.earliest)
+	if want := []int{2}; !slices.Equal(ended, want) {
+		t.Fatalf("got the ended calls %v, want %v", ended, want)
+	}
+	if table.earliest != 200 {
+		t.Fatalf("got the next deadline %d, want 200", table.earliest)
 	}
 
 	add(4, 300, 30)
 	sent, unsent := table.removeAll(30)
 	run(sent)
 	run(unsent)
-	if len(sent) != 1 || len(unsent) != 1 || ended[1] != 3 || ended[2] != 4 || table.count != 0 {
-		t.Fatalf("ended calls %v with %d sent and %d unsent, want 3 sent and 4 unsent", ended, len(sent), len(unsent))
+	if len(sent) != 1 || len(unsent) != 1 {
+		t.Fatalf("got %d sent and %d unsent calls, want one each", len(sent), len(unsent))
+	}
+	if want := []int{2, 3, 4}; !slices.Equal(ended, want) {
+		t.Fatalf("got the ended calls %v, want %v", ended, want)
+	}
+	if table.count != 0 {
+		t.Fatalf("got %d calls left, want 0", table.count)
 	}
 }

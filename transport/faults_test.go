@@ -56,8 +56,12 @@ func TestBreakAffectsOnlyTwoHosts(t *testing.T) {
 	m.Break("server", "client")
 	p.clientSide.waitDowns(t, 1)
 	p.clientSide.waitUps(t, 2)
-	if got, err := callAndWait(link, "x", time.Minute); got != "x" || err != nil || len(other.eventList()) != 1 {
-		t.Fatalf("other host: got %q, %v and events %q, want its connection unchanged", got, err, other.eventList())
+
+	if got, err := callAndWait(link, "x", time.Minute); got != "x" || err != nil {
+		t.Fatalf("other host: got %q, %v, want the reply x", got, err)
+	}
+	if events := other.eventList(); len(events) != 1 {
+		t.Fatalf("other host: got events %q, want only the first, because its connection stays up", events)
 	}
 }
 

@@ -35,9 +35,17 @@ func TestFrames(t *testing.T) {
 		in := &frameReader{r: r, maxBody: 300_000}
 		for i, f := range want {
 			k, id, body, err := in.next()
-			if err != nil || k != f.k || id != f.id || !bytes.Equal(body, f.body) {
-				t.Fatalf("%s, frame %d: got kind %d, ID %d, %d bytes, %v; want kind %d, ID %d, %d bytes",
-					name, i, k, id, len(body), err, f.k, f.id, len(f.body))
+			if err != nil {
+				t.Fatalf("%s, frame %d: %v", name, i, err)
+			}
+			if k != f.k {
+				t.Fatalf("%s, frame %d: got kind %d, want %d", name, i, k, f.k)
+			}
+			if id != f.id {
+				t.Fatalf("%s, frame %d: got ID %d, want %d", name, i, id, f.id)
+			}
+			if !bytes.Equal(body, f.body) {
+				t.Fatalf("%s, frame %d: the body differs: got %d bytes, want %d", name, i, len(body), len(f.body))
 			}
 		}
 		if _, _, _, err := in.next(); err != io.EOF {
@@ -124,8 +132,17 @@ func FuzzFrameReader(f *testing.F) {
 		for {
 			k, id, body, err := whole.next()
 			k2, id2, body2, err2 := pieces.next()
-			if k != k2 || id != id2 || !bytes.Equal(body, body2) || (err == nil) != (err2 == nil) {
-				t.Fatalf("got %d %d %q %v at once, %d %d %q %v byte by byte", k, id, body, err, k2, id2, body2, err2)
+			if (err == nil) != (err2 == nil) {
+				t.Fatalf("got the error %v byte by byte, want %v as at once", err2, err)
+			}
+			if k != k2 {
+				t.Fatalf("got kind %d byte by byte, want %d as at once", k2, k)
+			}
+			if id != id2 {
+				t.Fatalf("got ID %d byte by byte, want %d as at once", id2, id)
+			}
+			if !bytes.Equal(body, body2) {
+				t.Fatalf("got the body %q byte by byte, want %q as at once", body2, body)
 			}
 			if err != nil {
 				break

@@ -186,8 +186,14 @@ func TestAnnouncementAllocatesLittle(t *testing.T) {
 	stream = append(stream, binary.LittleEndian.AppendUint32(nil, 0)...)
 	in := &frameReader{r: bytes.NewReader(stream), maxBody: 1 << 30}
 	_, _, _, err := in.next()
-	if _, _, _, end := in.next(); err != nil || end != io.ErrUnexpectedEOF || cap(in.largeMessages[PriorityHigh].body) > 2*initialAllocation {
-		t.Errorf("got %v, %v and a buffer of %d bytes, want at most %d", err, end, cap(in.largeMessages[PriorityHigh].body), 2*initialAllocation)
+	if err != nil {
+		t.Fatalf("the announcement: %v", err)
+	}
+	if _, _, _, end := in.next(); end != io.ErrUnexpectedEOF {
+		t.Errorf("got %v at the end, want io.ErrUnexpectedEOF", end)
+	}
+	if got := cap(in.largeMessages[PriorityHigh].body); got > 2*initialAllocation {
+		t.Errorf("got a buffer of %d bytes, want at most %d", got, 2*initialAllocation)
 	}
 }
 

@@ -336,8 +336,11 @@ func TestQueue(t *testing.T) {
 		}
 
 		// The queue does not count the headers of pieces and the bodies of announcements.
-		if extra := all.Len() - q.writingBytes; extra < 0 || extra > 100 || q.writingBytes > 2*chunkBytes+headerSize {
-			t.Fatalf("got a batch of %d bytes in %d buffers, %d counted", all.Len(), len(batch), q.writingBytes)
+		if extra := all.Len() - q.writingBytes; extra < 0 || extra > 100 {
+			t.Fatalf("%d bytes of a batch of %d are not counted, want 0 to 100", extra, all.Len())
+		}
+		if limit := 2*chunkBytes + headerSize; q.writingBytes > limit {
+			t.Fatalf("got a batch of %d bytes in %d buffers, want at most %d", q.writingBytes, len(batch), limit)
 		}
 
 		for {
@@ -348,8 +351,14 @@ func TestQueue(t *testing.T) {
 			if err == nil && (k == largeMessageFrame || k == pieceFrame) {
 				continue
 			}
-			if err != nil || id != next || len(body) != sizes[id] {
-				t.Fatalf("got frame %d of %d bytes, %v; want frame %d", id, len(body), err, next)
+			if err != nil {
+				t.Fatalf("frame %d: %v", next, err)
+			}
+			if id != next {
+				t.Fatalf("got frame %d, want %d", id, next)
+			}
+			if len(body) != sizes[id] {
+				t.Fatalf("frame %d: got %d bytes, want %d", id, len(body), sizes[id])
 			}
 			next++
 		}
@@ -357,7 +366,13 @@ func TestQueue(t *testing.T) {
 		q.finishBatch()
 	}
 
-	if next != uint64(len(sizes)) || len(q.freeBuffers) != 2 || len(q.items)+len(q.inFlight) != 0 {
-		t.Fatalf("got %d frames and %d free buffers, want %d and 2", next, len(q.freeBuffers), len(sizes))
+	if next != uint64(len(sizes)) {
+		t.Fatalf("got %d frames, want %d", next, len(sizes))
+	}
+	if len(q.freeBuffers) != 2 {
+		t.Fatalf("got %d free buffers, want 2", len(q.freeBuffers))
+	}
+	if len(q.items)+len(q.inFlight) != 0 {
+		t.Fatalf("got %d items and %d buffers in flight at the end, want none", len(q.items), len(q.inFlight))
 	}
 }

@@ -57,8 +57,13 @@ func TestErrorOfHandshakeWithoutReply(t *testing.T) {
 		})
 		defer l.Close()
 		<-time.After(3500 * time.Millisecond)
-		if err := l.Err(); err == nil || !strings.Contains(err.Error(), "the address is not a peer port") || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("Err() = %v, want a deadline error that mentions the peer port", err)
+
+		err := l.Err()
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("Err() = %v, want context.DeadlineExceeded", err)
+		}
+		if want := "the address is not a peer port"; !strings.Contains(err.Error(), want) {
+			t.Errorf("Err() = %v, want %q in it", err, want)
 		}
 	})
 }

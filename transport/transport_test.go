@@ -223,8 +223,15 @@ func TestCloseFlushesQueue(t *testing.T) {
 		if err := p.clientSide.firstDown(t); !errors.Is(err, ErrClosed) {
 			t.Fatalf("down with %v, want ErrClosed", err)
 		}
-		if p.link.Connected() || p.link.Identity() != nil || !errors.Is(p.link.Err(), ErrClosed) {
-			t.Fatalf("closed link: Connected() = %v, Err() = %v, want false and ErrClosed", p.link.Connected(), p.link.Err())
+
+		if p.link.Connected() {
+			t.Fatal("closed link: Connected() = true, want false")
+		}
+		if got := p.link.Identity(); got != nil {
+			t.Fatalf("closed link: Identity() = %v, want nil", got)
+		}
+		if err := p.link.Err(); !errors.Is(err, ErrClosed) {
+			t.Fatalf("closed link: Err() = %v, want ErrClosed", err)
 		}
 	})
 }

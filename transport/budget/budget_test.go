@@ -64,8 +64,14 @@ func TestMemoryIsGrantedInOrder(t *testing.T) {
 	first := begin()
 	second := begin()
 
-	if !b.tryGrant(holder, "", value) || b.tryGrant(second, "", value/8) || b.tryGrant(first, "", value) {
-		t.Fatal("want memory for holder only")
+	if !b.tryGrant(holder, "", value) {
+		t.Fatal("holder got no memory, want all of the limit for large bodies")
+	}
+	if b.tryGrant(second, "", value/8) {
+		t.Fatal("second got memory, want it to wait for holder")
+	}
+	if b.tryGrant(first, "", value) {
+		t.Fatal("first got memory, want it to wait for holder")
 	}
 
 	small := begin() // a body of unknown length

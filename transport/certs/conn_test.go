@@ -196,8 +196,14 @@ func TestConnectionsOfReplacedCAClose(t *testing.T) {
 	must(t, one.Reload(), two.Reload())
 	atServer.conn.Recheck(10 * time.Second)
 	atClient.conn.Recheck(10 * time.Second)
-	if server.end != nil || client.end != nil || client.renewals > 0 {
-		t.Errorf("two CAs: got %+v and %+v, want nothing", server, client)
+	if server.end != nil {
+		t.Errorf("two CAs: the server ended the connection with %v, want it open", server.end)
+	}
+	if client.end != nil {
+		t.Errorf("two CAs: the client ended the connection with %v, want it open", client.end)
+	}
+	if client.renewals > 0 {
+		t.Errorf("two CAs: got %d renewals, want none", client.renewals)
 	}
 
 	_, err = next.Write(dir1, n1, nil, time.Hour, true)

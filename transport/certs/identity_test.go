@@ -7,6 +7,7 @@ import (
 	"encoding/pem"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -93,8 +94,12 @@ func FuzzIdentity(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if len(uris) != 1 || uris[0] != i.String() || i.Validate() != nil {
-			t.Errorf("URIs %q: got %+v", uris, i)
+
+		if want := []string{i.String()}; !slices.Equal(uris, want) {
+			t.Errorf("got the URIs %q, want only that of the identity, %q", uris, want)
+		}
+		if err := i.Validate(); err != nil {
+			t.Errorf("URIs %q: got %+v, want a valid identity: %v", uris, i, err)
 		}
 		if again, err := certs.ParseIdentity(i.String()); err != nil || again != i {
 			t.Errorf("parse %s: got %+v, %v", i, again, err)

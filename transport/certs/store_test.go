@@ -133,9 +133,14 @@ func TestBadCertificatesAreRejected(t *testing.T) {
 					t.Errorf("reload: got %v, want %q", err, c.want)
 				}
 			}
-			if s.Generation() != before || gauge(t, registry, "holdfast_certificate_reload_failed") != 1 ||
-				strings.Count(log.String(), "the old ones stay in use") != 1 {
-				t.Errorf("want the old certificates, a metric and one line in the log; got %s", log)
+			if got := s.Generation(); got != before {
+				t.Errorf("got generation %v, want the old certificates of generation %v", got, before)
+			}
+			if got := gauge(t, registry, "holdfast_certificate_reload_failed"); got != 1 {
+				t.Errorf("got %v in the metric of failed reloads, want 1", got)
+			}
+			if n := strings.Count(log.String(), "the old ones stay in use"); n != 1 {
+				t.Errorf("got %d log lines about the old certificates, want 1: %s", n, log)
 			}
 
 			if s, err := certs.Open(config); err == nil {

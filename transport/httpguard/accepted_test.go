@@ -66,8 +66,18 @@ func TestPortsShareSlotsButNotPauses(t *testing.T) {
 
 		patient := ConnOf(connect("a", first))
 		impatient := ConnOf(connect("b", second))
-		if patient.IsOverLimit() || impatient.IsOverLimit() || !ConnOf(connect("c", first)).IsOverLimit() || !ConnOf(connect("d", second)).IsOverLimit() {
-			t.Error("want a slot for the first two connections only")
+		if patient.IsOverLimit() {
+			t.Error("the first connection is over the limit, want a slot for it")
+		}
+		if impatient.IsOverLimit() {
+			t.Error("the second connection is over the limit, want a slot for it")
+		}
+
+		if !ConnOf(connect("c", first)).IsOverLimit() {
+			t.Error("a third connection got a slot at the first port, want none")
+		}
+		if !ConnOf(connect("d", second)).IsOverLimit() {
+			t.Error("a fourth connection got a slot at the second port, want none")
 		}
 		if first.Open() != 2 || rejected != 2 {
 			t.Errorf("got %d open and %d rejected connections, want 2 and 2", first.Open(), rejected)
@@ -127,8 +137,14 @@ func TestCertificatesAtPortWithoutHTTP(t *testing.T) {
 		})
 		noError(t, client.Handshake())
 		c := ConnOf(acceptFrom(t, l))
-		if got := client.ConnectionState().NegotiatedProtocol; got != "" || c.Certificate().Subject != "client/ci" || c.Err() != nil {
-			t.Errorf("got protocol %q, %+v, %v, want none and a valid certificate", got, c.Certificate(), c.Err())
+		if got := client.ConnectionState().NegotiatedProtocol; got != "" {
+			t.Errorf("got the protocol %q, want none", got)
+		}
+		if got := c.Certificate().Subject; got != "client/ci" {
+			t.Errorf("got the subject %q, want client/ci", got)
+		}
+		if err := c.Err(); err != nil {
+			t.Errorf("got %v, want a valid certificate", err)
 		}
 
 		var isOutdated atomic.Bool

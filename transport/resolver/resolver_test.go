@@ -61,8 +61,14 @@ func TestLastAddressIsRemembered(t *testing.T) {
 			addrs, err := r.resolve(ctx, "c1.example")
 			cancel()
 			isWanted := slices.ContainsFunc(addrs, func(a netip.Addr) bool { return a.String() == step.want })
-			if took := time.Since(start); !errors.Is(err, step.err) || isWanted != (step.err == nil) || took != step.took {
-				t.Errorf("%s: got %v, %v after %v, want %q, %v after %v", step.what, addrs, err, took, step.want, step.err, step.took)
+			if isWanted != (step.err == nil) {
+				t.Errorf("%s: got the addresses %v, want %q", step.what, addrs, step.want)
+			}
+			if !errors.Is(err, step.err) {
+				t.Errorf("%s: got the error %v, want %v", step.what, err, step.err)
+			}
+			if took := time.Since(start); took != step.took {
+				t.Errorf("%s: the lookup took %v, want %v", step.what, took, step.took)
 			}
 
 			<-time.After(lookupTimeout)
