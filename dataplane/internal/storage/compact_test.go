@@ -242,8 +242,17 @@ func TestReplicaReplacedDuringCompaction(t *testing.T) {
 			f.close()
 			g := open(t, o)
 			r, found := g.find(1)
-			if found != (what == "created") || (found && (r.Applied.Sequence != 0 || r.Lineage != lineage+1)) || len(g.LostReplicas()) > 0 {
-				t.Errorf("after a restart: recovered %v, lost %v", r, g.LostReplicas())
+			if want := what == "created"; found != want {
+				t.Errorf("after a restart: replica recovered: %t, want %t", found, want)
+			}
+			if found && r.Applied.Sequence != 0 {
+				t.Errorf("after a restart: recovered a file up to %d, want 0", r.Applied.Sequence)
+			}
+			if found && r.Lineage != lineage+1 {
+				t.Errorf("after a restart: recovered lineage %d, want %d", r.Lineage, lineage+1)
+			}
+			if lost := g.LostReplicas(); len(lost) > 0 {
+				t.Errorf("after a restart: lost replicas %v, want none", lost)
 			}
 		})
 	}

@@ -109,11 +109,26 @@ func TestRequestedCompaction(t *testing.T) {
 		return f.CompactionStatus()
 	}
 
-	if got := done(); got.Files != 1 || got.Candidates != 1 || got.Skipped != 0 || got.BytesBefore-got.BytesAfter < n*700 {
-		t.Errorf("first compaction: %+v, want 1 of 1 file and at least %d bytes freed", got, n*700)
+	first := done()
+	if first.Files != 1 || first.Candidates != 1 {
+		t.Errorf("first compaction: compacted %d of %d files, want 1 of 1", first.Files, first.Candidates)
 	}
-	if got := done(); got.Candidates != 0 || got.Number != 2 || got.Reclaimable > n*100 {
-		t.Errorf("second compaction: %+v, want no candidates", got)
+	if first.Skipped != 0 {
+		t.Errorf("first compaction: skipped %d files, want 0", first.Skipped)
+	}
+	if freed := first.BytesBefore - first.BytesAfter; freed < n*700 {
+		t.Errorf("first compaction: freed %d bytes, want at least %d", freed, n*700)
+	}
+
+	second := done()
+	if second.Number != 2 {
+		t.Errorf("second compaction: number %d, want 2", second.Number)
+	}
+	if second.Candidates != 0 {
+		t.Errorf("second compaction: %d candidates, want 0", second.Candidates)
+	}
+	if second.Reclaimable > n*100 {
+		t.Errorf("second compaction: %d reclaimable bytes, want at most %d", second.Reclaimable, n*100)
 	}
 }
 
@@ -174,8 +189,11 @@ func TestQuarantineLimit(t *testing.T) {
 
 	f := open(t, o)
 	files, err := f.QuarantinedFiles()
-	if err != nil || len(files) != 2 || files[0].Partition != 4 || files[1].Partition != 2 {
-		t.Errorf("quarantined files %+v, %v; want those of partitions 4 and 2", files, err)
+	if err != nil || len(files) != 2 {
+		t.Fatalf("quarantined files %+v, %v; want 2", files, err)
+	}
+	if files[0].Partition != 4 || files[1].Partition != 2 {
+		t.Errorf("quarantined files of partitions %d and %d, want 4 and 2", files[0].Partition, files[1].Partition)
 	}
 
 	removed, err := f.EmptyQuarantine()

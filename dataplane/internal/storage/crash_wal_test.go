@@ -60,8 +60,12 @@ func wantRecovered(t *testing.T, dir, what string, acked uint64) {
 
 	for i, got := range log {
 		want := puts(uint64(i+1), uint64(i+1), len(got.Value))[0]
-		if got.Position != want.Position || string(got.Key) != string(want.Key) || string(got.Value) != string(want.Value) {
-			t.Errorf("%s: entry %d has key %q at %v, want %q at %v", what, i+1, got.Key, got.Position, want.Key, want.Position)
+		if got.Position != want.Position {
+			t.Errorf("%s: entry %d is at %v, want %v", what, i+1, got.Position, want.Position)
+			return
+		}
+		if string(got.Key) != string(want.Key) || string(got.Value) != string(want.Value) {
+			t.Errorf("%s: entry %d sets %q to %q, want %q to %q", what, i+1, got.Key, got.Value, want.Key, want.Value)
 			return
 		}
 	}
@@ -74,7 +78,7 @@ func wantRecovered(t *testing.T, dir, what string, acked uint64) {
 	select {
 	case <-done:
 	case <-time.After(hangLimit):
-		t.Errorf("%s: append not synced after 10 s", what)
+		t.Errorf("%s: append not synced after %v", what, hangLimit)
 	}
 }
 
@@ -234,7 +238,7 @@ func failFrom(t *testing.T, failing int, fault error) bool {
 	select {
 	case <-ended:
 	case <-time.After(hangLimit):
-		t.Fatalf("operation %d: after 20 s the appends are neither acknowledged nor failed", failing)
+		t.Fatalf("operation %d: after %v the appends are neither acknowledged nor failed", failing, hangLimit)
 	}
 
 	failure := failed.Load()

@@ -24,8 +24,14 @@ func TestReopen(t *testing.T) {
 	o := smallOptions(t.TempDir())
 	f := open(t, o)
 	first := f.Identity()
-	if first.Incarnation.Number != 1 || first.StoreID == 0 || first.ClusterID != "" {
-		t.Fatalf("identity of a new directory: %+v", first)
+	if first.Incarnation.Number != 1 {
+		t.Fatalf("new directory: incarnation number %d, want 1", first.Incarnation.Number)
+	}
+	if first.StoreID == 0 {
+		t.Fatal("new directory: store ID 0, want a random one")
+	}
+	if first.ClusterID != "" {
+		t.Fatalf("new directory: cluster ID %q, want none", first.ClusterID)
 	}
 
 	p := f.CreatePartition(5, lineage)
@@ -46,13 +52,25 @@ func TestReopen(t *testing.T) {
 
 	f = open(t, o)
 	again := f.Identity()
-	if again.Incarnation.Number != 2 || again.StoreID != first.StoreID || again.ClusterID != "c" {
-		t.Fatalf("identity after a restart: %+v, before it %+v", again, first)
+	if again.Incarnation.Number != 2 {
+		t.Fatalf("after a restart: incarnation number %d, want 2", again.Incarnation.Number)
+	}
+	if again.StoreID != first.StoreID {
+		t.Fatalf("after a restart: store ID %v, want %v", again.StoreID, first.StoreID)
+	}
+	if again.ClusterID != "c" {
+		t.Fatalf("after a restart: cluster ID %q, want c", again.ClusterID)
 	}
 
 	r := f.recovered(5)
-	if r.Lineage != lineage || r.AdoptedEpoch != 1 || r.Applied != (entry.Position{Sequence: 100, Epoch: 1}) {
-		t.Errorf("recovered %+v, want epoch 1 and a file up to 100", r)
+	if r.Lineage != lineage {
+		t.Errorf("recovered lineage %d, want %d", r.Lineage, lineage)
+	}
+	if r.AdoptedEpoch != 1 {
+		t.Errorf("recovered epoch %d, want 1", r.AdoptedEpoch)
+	}
+	if want := (entry.Position{Sequence: 100, Epoch: 1}); r.Applied != want {
+		t.Errorf("recovered a file up to %v, want %v", r.Applied, want)
 	}
 	if want := sequences(puts(101, 123, 1)); !slices.Equal(sequences(r.Log), want) {
 		t.Errorf("log %v, want %v", sequences(r.Log), want)
@@ -78,8 +96,9 @@ func TestEntryReplacesLaterEntries(t *testing.T) {
 	if got := sequences(r.Log); !slices.Equal(got, []uint64{1, 2, 3, 4, 5, 6, 7, 8}) {
 		t.Fatalf("log has sequences %v, want 1 to 8", got)
 	}
-	if r.Log[5].Epoch != 1 || r.Log[6].Epoch != 2 || r.Log[7].Epoch != 2 {
-		t.Errorf("epochs of entries 6 to 8: %d %d %d, want 1 2 2", r.Log[5].Epoch, r.Log[6].Epoch, r.Log[7].Epoch)
+	epochs := []partition.Epoch{r.Log[5].Epoch, r.Log[6].Epoch, r.Log[7].Epoch}
+	if want := []partition.Epoch{1, 2, 2}; !slices.Equal(epochs, want) {
+		t.Errorf("epochs of entries 6 to 8: %v, want %v", epochs, want)
 	}
 }
 
@@ -131,8 +150,15 @@ func TestIdentity(t *testing.T) {
 	}
 
 	f = open(t, o)
-	if id := f.Identity(); id.HeldPromise != 3*time.Second || id.ClusterID != "one" || id.Incarnation.Number != 2 {
-		t.Errorf("identity %+v, want promise 3s, cluster one, incarnation 2", id)
+	id := f.Identity()
+	if id.HeldPromise != 3*time.Second {
+		t.Errorf("held promise %v, want 3s", id.HeldPromise)
+	}
+	if id.ClusterID != "one" {
+		t.Errorf("cluster ID %q, want one", id.ClusterID)
+	}
+	if id.Incarnation.Number != 2 {
+		t.Errorf("incarnation number %d, want 2", id.Incarnation.Number)
 	}
 }
 
@@ -203,10 +229,20 @@ func TestLineageFollowsAdoption(t *testing.T) {
 		entry.Record{Partition: 1, Lineage: 99, Entry: inEpoch(4, put(4, "a", "new lineage"))},
 		entry.Record{Partition: 1, Lineage: lineage, Entry: inEpoch(3, put(4, "a", "late, of the old lineage"))})
 	f.close()
+
 	f = open(t, o)
 	r := f.recovered(1)
-	if r.Lineage != 99 || r.AdoptedEpoch != 4 || len(r.Log) != 4 || string(r.Log[3].Value) != "new lineage" {
-		t.Errorf("recovered %+v, want lineage 99, epoch 4 and 4 entries, the last of the new lineage", r)
+	if r.Lineage != 99 {
+		t.Errorf("recovered lineage %d, want 99", r.Lineage)
+	}
+	if r.AdoptedEpoch != 4 {
+		t.Errorf("recovered epoch %d, want 4", r.AdoptedEpoch)
+	}
+	if len(r.Log) != 4 {
+		t.Fatalf("log has sequences %v, want 4 entries", sequences(r.Log))
+	}
+	if got, want := string(r.Log[3].Value), "new lineage"; got != want {
+		t.Errorf("entry 4 has value %q, want %q", got, want)
 	}
 }
 

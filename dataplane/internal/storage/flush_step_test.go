@@ -5,9 +5,10 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
-	"slices"
 	"syscall"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
@@ -223,8 +224,14 @@ func wantSameState(t *testing.T, what string, got, want *Partition, entries []*e
 		return all
 	}
 
-	if got.Hash() != want.Hash() || !slices.Equal(results(got), results(want)) || !slices.Equal(list(got), list(want)) {
-		t.Fatalf("%s: the hash, the request results or the values differ from those of a whole flush", what)
+	if got.Hash() != want.Hash() {
+		t.Fatalf("%s: hash %x, want %x", what, got.Hash(), want.Hash())
+	}
+	if diff := cmp.Diff(results(want), results(got)); diff != "" {
+		t.Fatalf("%s: request results (-want +got):\n%s", what, diff)
+	}
+	if diff := cmp.Diff(list(want), list(got)); diff != "" {
+		t.Fatalf("%s: values (-want +got):\n%s", what, diff)
 	}
 	if got.Size().Keys != want.Size().Keys {
 		t.Fatalf("%s: %d keys, want %d", what, got.Size().Keys, want.Size().Keys)

@@ -120,8 +120,14 @@ func TestUncommittedEntriesAreRewritten(t *testing.T) {
 			t.Fatalf("recovered file up to %v and log %v, want 9 entries together", r.Applied, sequences(r.Log))
 		}
 		last := r.Log[len(r.Log)-2:]
-		if string(last[0].Key) != "replaced" || last[0].Epoch != 2 || string(last[1].Value) != "y" {
-			t.Errorf("last entries %+v, want those of epoch 2", last)
+		if string(last[0].Key) != "replaced" {
+			t.Errorf("entry 8 has key %q, want %q", last[0].Key, "replaced")
+		}
+		if last[0].Epoch != 2 {
+			t.Errorf("entry 8 has epoch %d, want 2", last[0].Epoch)
+		}
+		if string(last[1].Value) != "y" {
+			t.Errorf("entry 9 has value %q, want %q", last[1].Value, "y")
 		}
 	}
 }
@@ -189,13 +195,23 @@ func TestReadsDuringFlush(t *testing.T) {
 			for i := r; !stop.Load(); i++ {
 				k := i % keys
 				_, v, ok, err := p.Get(key(k))
-				if !ok || err != nil || v.Sequence < last[k] {
-					t.Errorf("get key %d: found %v, %v, sequence %d after %d", k, ok, err, v.Sequence, last[k])
+				if !ok || err != nil {
+					t.Errorf("get key %d: found %v, %v; want it found", k, ok, err)
+					return
+				}
+				if v.Sequence < last[k] {
+					t.Errorf("get key %d: sequence %d, want at least %d", k, v.Sequence, last[k])
 					return
 				}
 				last[k] = v.Sequence
-				if v, ok, err := p.Lookup(key(k)); !ok || err != nil || v.Sequence < last[k] {
-					t.Errorf("look up key %d: found %v, %v, sequence %d after %d", k, ok, err, v.Sequence, last[k])
+
+				v, ok, err = p.Lookup(key(k))
+				if !ok || err != nil {
+					t.Errorf("look up key %d: found %v, %v; want it found", k, ok, err)
+					return
+				}
+				if v.Sequence < last[k] {
+					t.Errorf("look up key %d: sequence %d, want at least %d", k, v.Sequence, last[k])
 					return
 				}
 			}

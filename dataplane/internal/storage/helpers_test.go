@@ -161,11 +161,21 @@ func sequences(entries []*entry.Entry) []uint64 {
 func wantValue(t *testing.T, p *Partition, key, value string, sequence uint64) {
 	t.Helper()
 	got, v, ok, err := p.Get([]byte(key))
-	if err != nil || !ok || string(got) != value || v.Sequence != sequence {
-		t.Errorf("get %q: %q at %d, found %v, %v; want %q at %d", key, got, v.Sequence, ok, err, value, sequence)
+	switch {
+	case err != nil || !ok:
+		t.Errorf("get %q: found %v, %v; want %q at %d", key, ok, err, value, sequence)
+	case string(got) != value:
+		t.Errorf("get %q: value %q, want %q", key, got, value)
+	case v.Sequence != sequence:
+		t.Errorf("get %q: sequence %d, want %d", key, v.Sequence, sequence)
 	}
-	if v, ok, err := p.Lookup([]byte(key)); err != nil || !ok || v.Sequence != sequence {
-		t.Errorf("look up %q: sequence %d, found %v, %v; want %d", key, v.Sequence, ok, err, sequence)
+
+	v, ok, err = p.Lookup([]byte(key))
+	switch {
+	case err != nil || !ok:
+		t.Errorf("look up %q: found %v, %v; want sequence %d", key, ok, err, sequence)
+	case v.Sequence != sequence:
+		t.Errorf("look up %q: sequence %d, want %d", key, v.Sequence, sequence)
 	}
 }
 

@@ -23,8 +23,14 @@ func TestLaterIncarnations(t *testing.T) {
 	}
 
 	first := next()
-	if first.Incarnation.ID == 0 || !first.Accepted.IsZero() || len(first.LaterIncarnations) > 0 {
-		t.Fatalf("first start: %+v", first)
+	if first.Incarnation.ID == 0 {
+		t.Fatal("first start: incarnation ID 0, want a random one")
+	}
+	if !first.Accepted.IsZero() {
+		t.Fatalf("first start: accepted incarnation %v, want none", first.Accepted)
+	}
+	if len(first.LaterIncarnations) > 0 {
+		t.Fatalf("first start: later incarnations %v, want none", first.LaterIncarnations)
 	}
 
 	second := next()
@@ -46,10 +52,19 @@ func TestLaterIncarnations(t *testing.T) {
 	f.close()
 
 	fourth := next()
+	if fourth.Accepted != third.Incarnation {
+		t.Errorf("fourth start: accepted incarnation %v, want %v", fourth.Accepted, third.Incarnation)
+	}
+	if len(fourth.LaterIncarnations) > 0 {
+		t.Errorf("fourth start: later incarnations %v, want none", fourth.LaterIncarnations)
+	}
+
 	fifth := next()
-	if fourth.Accepted != third.Incarnation || len(fourth.LaterIncarnations) > 0 ||
-		fifth.Accepted != third.Incarnation || !slices.Equal(fifth.LaterIncarnations, []partition.Incarnation{fourth.Incarnation}) {
-		t.Errorf("starts after the accepted incarnation %v: %+v, then %+v", third.Incarnation, fourth, fifth)
+	if fifth.Accepted != third.Incarnation {
+		t.Errorf("fifth start: accepted incarnation %v, want %v", fifth.Accepted, third.Incarnation)
+	}
+	if want := []partition.Incarnation{fourth.Incarnation}; !slices.Equal(fifth.LaterIncarnations, want) {
+		t.Errorf("fifth start: later incarnations %v, want %v", fifth.LaterIncarnations, want)
 	}
 }
 
@@ -70,8 +85,14 @@ func TestCopiedDirectoryDrawsOtherIncarnation(t *testing.T) {
 	}
 
 	a, b := open(t, o).Identity(), open(t, other).Identity()
-	if a.Incarnation.Number != b.Incarnation.Number || a.StoreID != b.StoreID || a.Accepted != b.Accepted {
-		t.Fatalf("identities %+v and %+v, want the same apart from the incarnation ID", a, b)
+	if a.Incarnation.Number != b.Incarnation.Number {
+		t.Fatalf("the copy has incarnation number %d, want %d", b.Incarnation.Number, a.Incarnation.Number)
+	}
+	if a.StoreID != b.StoreID {
+		t.Fatalf("the copy has store ID %v, want %v", b.StoreID, a.StoreID)
+	}
+	if a.Accepted != b.Accepted {
+		t.Fatalf("the copy has the accepted incarnation %v, want %v", b.Accepted, a.Accepted)
 	}
 	if a.Incarnation == b.Incarnation {
 		t.Errorf("both have incarnation %v", a.Incarnation)
@@ -87,9 +108,15 @@ func TestLaterIncarnationsAreLimited(t *testing.T) {
 	for range maxIncarnations + 10 {
 		s.nextIncarnation()
 	}
-	if len(s.LaterIncarnations) != maxIncarnations || s.Accepted != (partition.Incarnation{Number: 1, ID: 1}) || s.LaterIncarnations[0].Number != 11 {
-		t.Errorf("%d later incarnations from %v on, accepted %v; want %d from number 11 on",
-			len(s.LaterIncarnations), s.LaterIncarnations[0], s.Accepted, maxIncarnations)
+
+	if len(s.LaterIncarnations) != maxIncarnations {
+		t.Fatalf("%d later incarnations, want %d", len(s.LaterIncarnations), maxIncarnations)
+	}
+	if got := s.LaterIncarnations[0].Number; got != 11 {
+		t.Errorf("the later incarnations begin with number %d, want 11", got)
+	}
+	if want := (partition.Incarnation{Number: 1, ID: 1}); s.Accepted != want {
+		t.Errorf("accepted incarnation %v, want %v", s.Accepted, want)
 	}
 }
 

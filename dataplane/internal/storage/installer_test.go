@@ -162,8 +162,11 @@ func TestCrashDuringInstall(t *testing.T) {
 			t.Errorf("%s: recovered entries up to %v, want %d", what, r.Applied, c.applied)
 		}
 		names, err := os.ReadDir(f.partitionsDir())
-		if err != nil || len(names) != 1 || !strings.HasSuffix(names[0].Name(), ".db") {
-			t.Errorf("%s: files in partitions/: %v, %v; want one", what, names, err)
+		if err != nil {
+			t.Fatalf("%s: %v", what, err)
+		}
+		if len(names) != 1 || !strings.HasSuffix(names[0].Name(), ".db") {
+			t.Errorf("%s: files in partitions/: %v, want one .db file", what, names)
 		}
 		f.close()
 	}

@@ -366,8 +366,12 @@ func (m *machine) check(rt *rapid.T) {
 
 		for id, want := range p.idempotency {
 			got, ok, err := p.state.IdempotencyResult(id)
-			if kept := want.LoggedAt+entry.IdempotencyRetention > p.appliedTime; err != nil || ok != kept || (ok && got != want) {
-				rt.Fatalf("result of idempotency key %x: %+v, found %v, %v; want %+v, found %v", id, got, ok, err, want, kept)
+			kept := want.LoggedAt+entry.IdempotencyRetention > p.appliedTime
+			if err != nil || ok != kept {
+				rt.Fatalf("result of idempotency key %x: found %v, %v; want found %v", id, ok, err, kept)
+			}
+			if ok && got != want {
+				rt.Fatalf("result of idempotency key %x: %+v, want %+v", id, got, want)
 			}
 		}
 
@@ -375,8 +379,15 @@ func (m *machine) check(rt *rapid.T) {
 			key := fmt.Sprintf("key-%d", i)
 			want := p.values[key]
 			value, v, ok, err := p.state.Get([]byte(key))
-			if err != nil || ok != (want != nil) || (ok && (v.Sequence != want.Sequence || v.Expires != want.Expires || string(value) != string(want.Value))) {
-				rt.Fatalf("%s: get %s: %q at %d, found %v, %v; want %v", id, key, value, v.Sequence, ok, err, want)
+			switch {
+			case err != nil || ok != (want != nil):
+				rt.Fatalf("%s: get %s: found %v, %v; want found %v", id, key, ok, err, want != nil)
+			case ok && v.Sequence != want.Sequence:
+				rt.Fatalf("%s: get %s: sequence %d, want %d", id, key, v.Sequence, want.Sequence)
+			case ok && v.Expires != want.Expires:
+				rt.Fatalf("%s: get %s: expiry %d, want %d", id, key, v.Expires, want.Expires)
+			case ok && string(value) != string(want.Value):
+				rt.Fatalf("%s: get %s: value %q, want %q", id, key, value, want.Value)
 			}
 		}
 	}

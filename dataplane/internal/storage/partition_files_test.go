@@ -61,8 +61,17 @@ func TestRecoveryFromTruncatedWAL(t *testing.T) {
 	f := open(t, smallOptions(dir))
 	for id, pending := range map[partition.ID]int{1: 0, 2: 5} {
 		r := f.recovered(id)
-		if r.Applied.Sequence != 100 || r.AdoptedEpoch != 3 || r.Lineage != lineage || len(r.Log) != pending {
-			t.Errorf("%s: recovered %+v, want a file up to 100 and %d log entries", id, r, pending)
+		if r.Applied.Sequence != 100 {
+			t.Errorf("%s: recovered a file up to %d, want 100", id, r.Applied.Sequence)
+		}
+		if len(r.Log) != pending {
+			t.Errorf("%s: recovered %d log entries, want %d", id, len(r.Log), pending)
+		}
+		if r.Lineage != lineage {
+			t.Errorf("%s: recovered lineage %d, want %d", id, r.Lineage, lineage)
+		}
+		if r.AdoptedEpoch != 3 {
+			t.Errorf("%s: recovered epoch %d, want 3", id, r.AdoptedEpoch)
 		}
 		if want := exampleConfiguration(id, 3); !reflect.DeepEqual(r.Configuration, want) {
 			t.Errorf("%s: recovered configuration %+v, want %+v", id, r.Configuration, want)
@@ -101,9 +110,17 @@ func TestCorruptFileMakesReplicaLost(t *testing.T) {
 				if r, ok := f.find(1); ok {
 					t.Errorf("recovered %+v, want the replica lost", r)
 				}
-				if lost := f.LostReplicas(); len(lost) != 1 || lost[0].Partition != 1 || lost[0].Lineage != lineage || !errors.Is(lost[0].Reason, ErrCorrupt) {
-					t.Errorf("lost replicas %+v, want partition 1 with ErrCorrupt", lost)
+				lost := f.LostReplicas()
+				if len(lost) != 1 || lost[0].Partition != 1 {
+					t.Fatalf("lost replicas %+v, want only partition 1", lost)
 				}
+				if lost[0].Lineage != lineage {
+					t.Errorf("the lost replica has lineage %d, want %d", lost[0].Lineage, lineage)
+				}
+				if !errors.Is(lost[0].Reason, ErrCorrupt) {
+					t.Errorf("the replica is lost because of %v, want ErrCorrupt", lost[0].Reason)
+				}
+
 				if r := f.recovered(2); r.Applied.Sequence != 100 || len(r.Log) != 5 {
 					t.Errorf("partition 2: recovered %+v, want a file up to 100 and 5 log entries", r)
 				}
@@ -118,8 +135,15 @@ func TestCorruptFileMakesReplicaLost(t *testing.T) {
 			}
 			f.close()
 			f = open(t, smallOptions(dir))
-			if r := f.recovered(1); r.Lineage != 77 || r.Applied.Sequence != 0 || len(f.LostReplicas()) > 0 {
-				t.Errorf("after creating it again: recovered %+v, lost %v", r, f.LostReplicas())
+			r := f.recovered(1)
+			if r.Lineage != 77 {
+				t.Errorf("after creating it again: recovered lineage %d, want 77", r.Lineage)
+			}
+			if r.Applied.Sequence != 0 {
+				t.Errorf("after creating it again: recovered a file up to %d, want 0", r.Applied.Sequence)
+			}
+			if lost := f.LostReplicas(); len(lost) > 0 {
+				t.Errorf("after creating it again: lost replicas %v, want none", lost)
 			}
 		})
 	}

@@ -52,9 +52,17 @@ func TestGetUpToOmitsLongValue(t *testing.T) {
 	for _, where := range []string{"memtable", "file"} {
 		for maxSize, want := range map[int]string{0: value, 100: value, 99: ""} {
 			got, size, v, found, err := p.GetUpTo(ForRequest, []byte("key"), maxSize)
-			if err != nil || !found || v.Sequence != 1 || string(got) != want || (size == 100) != (want == "") {
-				t.Errorf("from %s, limit %d: value of %d bytes, size %d, %+v, found %v, %v; want a value of %d bytes",
-					where, maxSize, len(got), size, v, found, err, len(want))
+			if err != nil || !found {
+				t.Fatalf("from %s, limit %d: found %v, %v; want it found", where, maxSize, found, err)
+			}
+			if v.Sequence != 1 {
+				t.Errorf("from %s, limit %d: sequence %d, want 1", where, maxSize, v.Sequence)
+			}
+			if string(got) != want {
+				t.Errorf("from %s, limit %d: value %q, want %q", where, maxSize, got, want)
+			}
+			if (size == 100) != (want == "") {
+				t.Errorf("from %s, limit %d: omitted size %d, want 100 only for an omitted value", where, maxSize, size)
 			}
 		}
 		if err := f.flush(1, false); err != nil {
@@ -81,11 +89,22 @@ func TestFormatIsStored(t *testing.T) {
 		t.Helper()
 		for _, want := range []*entry.Entry{typed, expiring, put(3, "plain", "x")} {
 			value, version, found, err := p.Get(want.Key)
-			if err != nil || !found || string(value) != string(want.Value) || version != want.Version() {
-				t.Errorf("%s: %q is %q, %+v, %v, %v; want %q, %+v", when, want.Key, value, version, found, err, want.Value, want.Version())
+			if err != nil || !found {
+				t.Fatalf("%s: get %q: found %v, %v; want it found", when, want.Key, found, err)
 			}
-			if version, found, err := p.Lookup(want.Key); err != nil || !found || version != want.Version() {
-				t.Errorf("%s: the version of %q is %+v, %v, %v; want %+v", when, want.Key, version, found, err, want.Version())
+			if string(value) != string(want.Value) {
+				t.Errorf("%s: get %q: value %q, want %q", when, want.Key, value, want.Value)
+			}
+			if version != want.Version() {
+				t.Errorf("%s: get %q: version %+v, want %+v", when, want.Key, version, want.Version())
+			}
+
+			version, found, err = p.Lookup(want.Key)
+			if err != nil || !found {
+				t.Fatalf("%s: look up %q: found %v, %v; want it found", when, want.Key, found, err)
+			}
+			if version != want.Version() {
+				t.Errorf("%s: look up %q: version %+v, want %+v", when, want.Key, version, want.Version())
 			}
 		}
 	}
@@ -130,8 +149,12 @@ func TestNextExpiryAfterFlush(t *testing.T) {
 	f.write(1, p, put(4, "never", "w"))
 	flush()
 	want("after another flush", 500)
-	if keys, err := p.Expired(600, 10); err != nil || len(keys) != 1 || string(keys[0]) != "early" {
-		t.Errorf("expired at 600: %q, %v; want early", keys, err)
+	keys, err := p.Expired(600, 10)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(keys) != 1 || string(keys[0]) != "early" {
+		t.Errorf("expired at 600: %q, want only early", keys)
 	}
 
 	f.write(1, p, remove(5, "early"))
@@ -151,8 +174,11 @@ func TestSetLoggedNow(t *testing.T) {
 	f.write(1, p, old)
 	const present = 5_000_000
 	p.SetLoggedNow(present)
-	if got := p.LoggedNow(); got < present || got > present+60_000 || p.Logged() != 100 {
-		t.Errorf("got %d, and %d for the applied state, want %d or a little more, and 100", got, p.Logged(), present)
+	if got := p.LoggedNow(); got < present || got > present+60_000 {
+		t.Errorf("LoggedNow returns %d, want %d or up to a minute more", got, present)
+	}
+	if got := p.Logged(); got != 100 {
+		t.Errorf("the applied state has the logged time %d, want 100", got)
 	}
 }
 
@@ -202,9 +228,15 @@ func TestRequestsSurviveFlushAndReplay(t *testing.T) {
 
 	for _, e := range entries {
 		result, applied, forgotten := r.State.Request(e.Request)
-		if wantForgotten := e.Sequence < 15; forgotten != wantForgotten || applied == wantForgotten || (applied && result.Sequence != e.Sequence) {
-			t.Errorf("request %d: %+v, applied %v, forgotten %v; want requests below 15 forgotten, and the result of the others",
-				e.Sequence, result, applied, forgotten)
+		wantForgotten := e.Sequence < 15
+		if forgotten != wantForgotten {
+			t.Errorf("request %d: forgotten %t, want %t", e.Sequence, forgotten, wantForgotten)
+		}
+		if applied == wantForgotten {
+			t.Errorf("request %d: applied %t, want %t", e.Sequence, applied, !wantForgotten)
+		}
+		if applied && result.Sequence != e.Sequence {
+			t.Errorf("request %d: the result has sequence %d, want %d", e.Sequence, result.Sequence, e.Sequence)
 		}
 	}
 }

@@ -23,8 +23,11 @@ func TestPreservedReplicaOutlastsDropAndLimit(t *testing.T) {
 
 	f = open(t, o)
 	files, err := f.QuarantinedFiles()
-	if err != nil || len(files) != 1 || !files[0].Preserved {
-		t.Fatalf("got %+v, %v; want one preserved file", files, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(files) != 1 || !files[0].Preserved {
+		t.Fatalf("quarantined files %+v, want one preserved file", files)
 	}
 	if !bytes.Contains(readFile(t, filepath.Join(o.Dir, files[0].Path)), []byte("only in the WAL")) {
 		t.Error("the file lacks the last write")

@@ -33,8 +33,15 @@ func TestRetention(t *testing.T) {
 	want("part of the first segment flushed", 1)
 	r.releaseFlushed(1, 1, 3)
 	want("first segment flushed", 11)
-	if !r.dropBefore(11) || r.dropBefore(11) || r.bytes() != 200 {
-		t.Errorf("after truncation: %d bytes, want 200", r.bytes())
+
+	if !r.dropBefore(11) {
+		t.Error("dropBefore returns false, want the first segment dropped")
+	}
+	if r.dropBefore(11) {
+		t.Error("a second dropBefore returns true, want nothing left to drop")
+	}
+	if got := r.bytes(); got != 200 {
+		t.Errorf("after truncation: %d bytes, want 200", got)
 	}
 
 	r.add(1, put(5, "k", ""))

@@ -59,9 +59,19 @@ func TestScanIsPointInTime(t *testing.T) {
 				if s.Key() == nil {
 					break
 				}
+
 				i, err := s.Item(math.MaxInt)
-				if err != nil || !bytes.Equal(i.Key, s.Key()) || string(i.Value) != want[string(i.Key)] || i.Size != len(i.Value) {
-					rt.Fatalf("got %q with %q (%d bytes), %v, want %q", i.Key, i.Value, i.Size, err, want[string(i.Key)])
+				if err != nil {
+					rt.Fatalf("item of %q: %v", s.Key(), err)
+				}
+				if !bytes.Equal(i.Key, s.Key()) {
+					rt.Fatalf("the item has key %q, want %q", i.Key, s.Key())
+				}
+				if string(i.Value) != want[string(i.Key)] {
+					rt.Fatalf("%q has value %q, want %q", i.Key, i.Value, want[string(i.Key)])
+				}
+				if i.Size != len(i.Value) {
+					rt.Fatalf("%q has size %d, want %d", i.Key, i.Size, len(i.Value))
 				}
 				keys = append(keys, string(i.Key))
 

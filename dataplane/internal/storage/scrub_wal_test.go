@@ -161,8 +161,15 @@ func TestScrubReportsUnexpectedWALFile(t *testing.T) {
 	f := open(t, o)
 	stray := filepath.Join(f.dir, "wal", "00000000000000009999.wal")
 	copyFile(t, segmentPaths(t, f.dir)[0], stray)
-	if !f.scrubber().scrubWAL() || !logged.has(stray) || logged.has("repairing") {
-		t.Errorf("want a message with %s, and no repair", stray)
+
+	if !f.scrubber().scrubWAL() {
+		t.Fatal("the scrub ended")
+	}
+	if !logged.has(stray) {
+		t.Errorf("no log line names %s", stray)
+	}
+	if logged.has("repairing") {
+		t.Error("the scrub repairs the WAL, want only a log line")
 	}
 }
 

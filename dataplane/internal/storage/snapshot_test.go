@@ -77,8 +77,18 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	to.sync(records(9, put(2, "stale too", "x"))...)
 
 	s, all := chunks(t, from.Engine, 9)
-	if s.Applied.Sequence != 201 || s.Lineage != lineage || s.EstimatedBytes < 1_000_000 || len(all) < 4 {
-		t.Fatalf("snapshot %+v with %d chunks, want at least 4 up to entry 201", s, len(all))
+	if s.Applied.Sequence != 201 {
+		t.Fatalf("snapshot has entries up to %d, want 201", s.Applied.Sequence)
+	}
+	if s.Lineage != lineage {
+		t.Fatalf("snapshot has lineage %d, want %d", s.Lineage, lineage)
+	}
+	if s.EstimatedBytes < 1_000_000 {
+		t.Fatalf("snapshot is estimated at %d bytes, want at least 1,000,000", s.EstimatedBytes)
+	}
+
+	if len(all) < 4 {
+		t.Fatalf("snapshot has %d chunks, want at least 4", len(all))
 	}
 	for _, c := range all {
 		const targetChunkSize = 64 << 10
@@ -113,9 +123,19 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	to.close()
 	again := open(t, smallOptions(to.dir))
 	r := again.recovered(9)
-	if r.Applied.Sequence != 201 || r.AdoptedEpoch != 2 || !reflect.DeepEqual(r.Configuration, exampleConfiguration(9, 2)) || len(r.Log) != 1 {
-		t.Errorf("recovered %+v, want the snapshot up to 201, the configuration of epoch 2 and 1 log entry", r)
+	if r.Applied.Sequence != 201 {
+		t.Errorf("recovered a file up to %d, want 201", r.Applied.Sequence)
 	}
+	if len(r.Log) != 1 {
+		t.Errorf("recovered %d log entries, want 1", len(r.Log))
+	}
+	if r.AdoptedEpoch != 2 {
+		t.Errorf("recovered epoch %d, want 2", r.AdoptedEpoch)
+	}
+	if want := exampleConfiguration(9, 2); !reflect.DeepEqual(r.Configuration, want) {
+		t.Errorf("recovered configuration %+v, want %+v", r.Configuration, want)
+	}
+
 	check(r.State)
 	names, err := os.ReadDir(again.partitionsDir())
 	if err != nil || len(names) != 1 {

@@ -92,8 +92,14 @@ func wantOpenRejected(t *testing.T, dir, file string) {
 		}
 		return
 	}
-	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "holdfast recover salvage") {
-		t.Errorf("open returns %v, want ErrCorrupt with %s and what to do", err, file)
+
+	if !errors.Is(err, ErrCorrupt) {
+		t.Errorf("open returns %v, want ErrCorrupt", err)
+	}
+	for _, want := range []string{file, "holdfast recover salvage"} {
+		if !strings.Contains(err.Error(), want) {
+			t.Errorf("open returns %v, want an error with %q", err, want)
+		}
 	}
 }
 

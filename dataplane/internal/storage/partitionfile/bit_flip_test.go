@@ -64,8 +64,12 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 			case err == nil && !found && isPageStructure(whole[page:page+pageSize], at-page):
 				hidden++
 				missing = true
-			case err != nil || !found || string(value) != string(e.Value) || version.Sequence != e.Sequence:
-				t.Fatalf("flip in byte %d: get %q: %q, found %v, %v; want %q or ErrCorrupt", at, e.Key, value, found, err, e.Value)
+			case err != nil || !found:
+				t.Fatalf("flip in byte %d: get %q: found %v, %v; want its value or ErrCorrupt", at, e.Key, found, err)
+			case string(value) != string(e.Value):
+				t.Fatalf("flip in byte %d: get %q: value %q, want %q", at, e.Key, value, e.Value)
+			case version.Sequence != e.Sequence:
+				t.Fatalf("flip in byte %d: get %q: sequence %d, want %d", at, e.Key, version.Sequence, e.Sequence)
 			default:
 				right++
 			}

@@ -34,8 +34,11 @@ func TestFailedCommitIsRetriedOnlyIfInvisible(t *testing.T) {
 				_, err := f.handle.WriteAt(readFile(t, cache.path), 0)
 				return errors.Join(err, unix.Dup2(int(full.Fd()), int(f.handle.Fd())))
 			})
-			if !errors.Is(err, syscall.ENOSPC) || disk.IsCorrupt(err) || errors.Is(err, disk.ErrTransient) == visible {
-				t.Errorf("got %v, want ENOSPC, transient: %t", err, !visible)
+			if !errors.Is(err, syscall.ENOSPC) || disk.IsCorrupt(err) {
+				t.Errorf("got %v, want ENOSPC without ErrCorrupt", err)
+			}
+			if isTransient := errors.Is(err, disk.ErrTransient); isTransient == visible {
+				t.Errorf("%v is transient: %t, want %t", err, isTransient, !visible)
 			}
 		})
 	}

@@ -95,9 +95,14 @@ func TestClassifyOpenError(t *testing.T) {
 		{errors.New("file size too small 12"), true},
 	} {
 		err := classifyOpenError(c.err)
-		keepsCause := errors.Is(err, c.err) || c.err == bboltErrors.ErrTimeout
-		if disk.IsCorrupt(err) != c.corrupt || errors.Is(err, disk.ErrTransient) == c.corrupt || !keepsCause {
-			t.Errorf("%v is classified as %v, want corruption: %v", c.err, err, c.corrupt)
+		if got := disk.IsCorrupt(err); got != c.corrupt {
+			t.Errorf("%v is classified as corruption: %t, want %t", c.err, got, c.corrupt)
+		}
+		if got := errors.Is(err, disk.ErrTransient); got == c.corrupt {
+			t.Errorf("%v is classified as transient: %t, want %t", c.err, got, !c.corrupt)
+		}
+		if !errors.Is(err, c.err) && c.err != bboltErrors.ErrTimeout {
+			t.Errorf("got %v, want an error that wraps %v", err, c.err)
 		}
 	}
 }

@@ -32,8 +32,14 @@ func wantResults(t *testing.T, f *File, first, last uint64) {
 	t.Helper()
 	for s := uint64(1); s <= last+100; s++ {
 		r, found, err := f.IdempotencyResult(ForRequest, idOf(s), nil)
-		if err != nil || found != (first <= s && s <= last) || (found && r.Result.Sequence != s) {
-			t.Fatalf("result %d: %+v, found %v, %v; want the results %d to %d", s, r, found, err, first, last)
+		if err != nil {
+			t.Fatalf("result %d: %v", s, err)
+		}
+		if want := first <= s && s <= last; found != want {
+			t.Fatalf("result %d: found %t, want only the results %d to %d", s, found, first, last)
+		}
+		if found && r.Result.Sequence != s {
+			t.Fatalf("result %d has sequence %d, want %d", s, r.Result.Sequence, s)
 		}
 	}
 }

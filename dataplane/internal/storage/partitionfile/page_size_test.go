@@ -76,8 +76,11 @@ func TestUsageOfNearlyEmptyFile(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{4 << 10, 64 << 10} {
 		u, ok, err := newForeignFile(t, t.TempDir(), size, puts(1, 1, 10)...).Usage()
-		if err != nil || !ok || u.Size > u.EmptySize {
-			t.Errorf("pages of %d bytes: got %+v, %t, %v; want nothing to reclaim", size, u, ok, err)
+		if err != nil || !ok {
+			t.Fatalf("pages of %d bytes: Usage returns %t, %v; want an estimate", size, ok, err)
+		}
+		if u.Size > u.EmptySize {
+			t.Errorf("pages of %d bytes: size %d, want at most that of an empty file, %d", size, u.Size, u.EmptySize)
 		}
 	}
 }

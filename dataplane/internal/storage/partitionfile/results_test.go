@@ -66,9 +66,11 @@ func TestRequests(t *testing.T) {
 
 	for origin, s := range r.sessions {
 		again, err := decodeSession(origin, s.encode(origin))
-		if err != nil || again.incarnation != s.incarnation || again.incarnationID != s.incarnationID ||
-			again.lowestOpen != s.lowestOpen || !reflect.DeepEqual(again.results, s.results) {
-			t.Errorf("encoded %+v, decoded %+v, %v", s, again, err)
+		if err != nil {
+			t.Fatalf("decode the session of origin %d: %v", origin, err)
+		}
+		if !reflect.DeepEqual(again, s) {
+			t.Errorf("decoded %+v, want %+v", again, s)
 		}
 		if _, err := decodeSession(origin+1, s.encode(origin)); err == nil {
 			t.Error("a session decodes with the ID of another origin")

@@ -100,8 +100,15 @@ func TestScrubScanAppliesFlushOnce(t *testing.T) {
 		for _, e := range c.events {
 			f = e(s, f)
 		}
-		if s.sums[dataKind] != c.want || s.sums[expiryKind] != 0 || len(s.pending) != 0 {
-			t.Errorf("%s: sum %d with %d pending flushes, want %d and 0", what, s.sums[dataKind], len(s.pending), c.want)
+
+		if s.sums[dataKind] != c.want {
+			t.Errorf("%s: sum of the data is %d, want %d", what, s.sums[dataKind], c.want)
+		}
+		if s.sums[expiryKind] != 0 {
+			t.Errorf("%s: sum of the expiry index is %d, want 0", what, s.sums[expiryKind])
+		}
+		if len(s.pending) != 0 {
+			t.Errorf("%s: %d pending flushes, want 0", what, len(s.pending))
 		}
 	}
 }

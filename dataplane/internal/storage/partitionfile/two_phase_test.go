@@ -39,8 +39,13 @@ func TestLocksMatchPositionDuringFlush(t *testing.T) {
 		if m := f.Meta(); m.IsUnfinished() != (attempt.lock == 1) {
 			t.Fatalf("got %+v, %v", m, err)
 		}
-		if u, err := f.Transactions(); err != nil || len(u) != 1 || u.Entries()[0].Sequence != attempt.lock {
-			t.Errorf("got %v, %v; want the lock of entry %d", u, err, attempt.lock)
+
+		u, err := f.Transactions()
+		if err != nil || len(u) != 1 {
+			t.Fatalf("got %v, %v; want only the lock of entry %d", u, err, attempt.lock)
+		}
+		if got := u.Entries()[0].Sequence; got != attempt.lock {
+			t.Errorf("got the lock of entry %d, want that of entry %d", got, attempt.lock)
 		}
 	}
 }

@@ -106,8 +106,14 @@ func TestOnlyEntriesAfterStartAreRetained(t *testing.T) {
 
 	l.Stop()
 	l.Append(puts(22, 23, 10))
-	if files := f.files(); len(files) > 0 || f.Bytes() != 0 || f.reserved.Load() != 0 {
-		t.Errorf("a stopped log keeps %d bytes of memory, and %d bytes in %v", f.reserved.Load(), f.Bytes(), files)
+	if files := f.files(); len(files) > 0 {
+		t.Errorf("a stopped log keeps the files %v, want none", files)
+	}
+	if got := f.Bytes(); got != 0 {
+		t.Errorf("a stopped log counts %d bytes in files, want 0", got)
+	}
+	if got := f.reserved.Load(); got != 0 {
+		t.Errorf("a stopped log keeps %d bytes of memory, want 0", got)
 	}
 }
 

@@ -172,8 +172,14 @@ func TestCrashAtEveryOperation(t *testing.T) {
 		}
 	}
 
-	if first == 1 || l.FirstIndex() != first || len(segmentPaths(t, dir)) > 2 {
-		t.Errorf("the WAL begins with batch %d and has the files %v, want a truncation before batch %d", l.FirstIndex(), segmentPaths(t, dir), first)
+	if first == 1 {
+		t.Error("the WAL was never truncated")
+	}
+	if got := l.FirstIndex(); got != first {
+		t.Errorf("the WAL begins with batch %d, want %d", got, first)
+	}
+	if paths := segmentPaths(t, dir); len(paths) > 2 {
+		t.Errorf("the WAL has the files %v, want at most 2", paths)
 	}
 }
 

@@ -138,8 +138,13 @@ func TestUnexpectedFile(t *testing.T) {
 		l, dir := create(t, wal.OS{})
 		writeUpTo(t, l, 9)
 		must(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
-		if err := verify(l); !errors.Is(err, wal.ErrUnexpectedFile) || disk.IsCorrupt(err) || !strings.Contains(err.Error(), name) {
-			t.Errorf("Verify returns %v, want only ErrUnexpectedFile with %s", err, name)
+
+		err := verify(l)
+		if !errors.Is(err, wal.ErrUnexpectedFile) || disk.IsCorrupt(err) {
+			t.Fatalf("%s: Verify returns %v, want ErrUnexpectedFile without ErrCorrupt", name, err)
+		}
+		if !strings.Contains(err.Error(), name) {
+			t.Errorf("Verify returns %v, want an error that names %s", err, name)
 		}
 		wantRejected(t, name, dir, strings.TrimSuffix(name, ".start"))
 	}
