@@ -61,10 +61,14 @@ func TestEncryptionHidesContentsAndNeedsItsKey(t *testing.T) {
 
 		for _, keys := range []Keys{nil, {secondKey}} {
 			other := Repository{Bucket: b, Keys: keys}
-			_, errCreate := other.Create(t.Context(), c, Options{Name: "b", IsFull: true})
-			_, errDelete := other.Delete(t.Context(), "a")
-			if err := check(t, other, "a"); !errors.Is(err, ErrKey) || !errors.Is(errCreate, ErrKey) || !errors.Is(errDelete, ErrKey) {
-				t.Errorf("got %v, %v and %v, want ErrKey", err, errCreate, errDelete)
+			if _, err := other.Create(t.Context(), c, Options{Name: "b", IsFull: true}); !errors.Is(err, ErrKey) {
+				t.Errorf("create with %d wrong keys: got %v, want ErrKey", len(keys), err)
+			}
+			if _, err := other.Delete(t.Context(), "a"); !errors.Is(err, ErrKey) {
+				t.Errorf("delete with %d wrong keys: got %v, want ErrKey", len(keys), err)
+			}
+			if err := check(t, other, "a"); !errors.Is(err, ErrKey) {
+				t.Errorf("read with %d wrong keys: got %v, want ErrKey", len(keys), err)
 			}
 		}
 

@@ -112,8 +112,14 @@ func TestArrivingBackupKeepsWhatItSharesWithPrunedOne(t *testing.T) {
 		}
 
 		b.copyFrom(from, manifestPath("x"), false)
-		if _, err := nextScheduled(t, s); err != nil || check(t, r, "x") != nil || len(b.files) != 1+3+2 {
-			t.Errorf("got %v, %v and %v; want x and the newest backup", err, check(t, r, "x"), b.paths())
+		if _, err := nextScheduled(t, s); err != nil {
+			t.Fatal(err)
+		}
+		if err := check(t, r, "x"); err != nil {
+			t.Errorf("the backup that has arrived: %v", err)
+		}
+		if len(b.files) != 1+3+2 {
+			t.Errorf("got the files %v, want the marker, x and the newest backup", b.paths())
 		}
 	})
 }
@@ -143,8 +149,14 @@ func TestClaimOfDeletionSparesObjectsThatReturn(t *testing.T) {
 		}
 		wait.Sleep(t.Context(), time.Hour)
 		b.copyFrom(b, m.Objects[0].path(), false)
-		if d, err := r.Delete(t.Context()); err != nil || d.Orphans != 1 || !slices.Equal(b.paths(), []string{m.Objects[0].path()}) {
-			t.Errorf("got %+v, %v and %v; want only the object", d, err, b.paths())
+
+		d, err := r.Delete(t.Context())
+		noError(t, err)
+		if d.Orphans != 1 {
+			t.Errorf("got %d orphans, want 1", d.Orphans)
+		}
+		if want := []string{m.Objects[0].path()}; !slices.Equal(b.paths(), want) {
+			t.Errorf("got the files %v, want %v", b.paths(), want)
 		}
 	})
 }
@@ -198,8 +210,16 @@ func TestScheduleLeavesWhatOthersHaveLeft(t *testing.T) {
 			t.Errorf("beside the newest backup, the schedule has left %v, want %v", got, kept)
 		}
 
-		if d, err := r.Delete(t.Context()); err != nil || d.FreedBytes == 0 || d.Orphans != 1 || d.KeptBytes != 1 {
-			t.Errorf("got %+v and %v, want the killed backup removed, and one orphan", d, err)
+		d, err := r.Delete(t.Context())
+		noError(t, err)
+		if d.FreedBytes == 0 {
+			t.Error("the deletion has freed no bytes, want those of the killed backup")
+		}
+		if d.Orphans != 1 {
+			t.Errorf("got %d orphans, want 1", d.Orphans)
+		}
+		if d.KeptBytes != 1 {
+			t.Errorf("the deletion has kept %d bytes, want 1", d.KeptBytes)
 		}
 
 		b.Delete(t.Context(), markerPath)
@@ -245,8 +265,15 @@ func TestBackupStopsWritingWhenUnmounted(t *testing.T) {
 			}
 			return nil
 		}
-		if _, err := r.create(t.Context(), c, Options{Name: "a"}, smallSizes); !errors.Is(err, errUnmounted) || objects != 1 || len(b.files) > 0 {
-			t.Errorf("got %v after %d objects, and %v; want errUnmounted after the first one, and no file", err, objects, b.paths())
+
+		if _, err := r.create(t.Context(), c, Options{Name: "a"}, smallSizes); !errors.Is(err, errUnmounted) {
+			t.Errorf("got %v, want errUnmounted", err)
+		}
+		if objects != 1 {
+			t.Errorf("the backup has written %d objects, want 1", objects)
+		}
+		if len(b.files) > 0 {
+			t.Errorf("the backup has left %v, want no file", b.paths())
 		}
 	})
 }

@@ -44,8 +44,12 @@ func TestManifestIsLimited(t *testing.T) {
 	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
 		s := smallSizes
 		s.manifest = 1000
-		if _, err := r.create(t.Context(), c, Options{Name: "a"}, s); err == nil || !strings.Contains(err.Error(), "raise --rate") || len(b.files) > 0 {
-			t.Errorf("a backup that no binary could read: got %v and the files %v, want an error with advice and no file", err, b.files)
+		_, err := r.create(t.Context(), c, Options{Name: "a"}, s)
+		if err == nil || !strings.Contains(err.Error(), "raise --rate") {
+			t.Errorf("a backup that no binary could read: got %v, want the advice to raise --rate", err)
+		}
+		if len(b.files) > 0 {
+			t.Errorf("the failed backup has left %v, want no file", b.files)
 		}
 	})
 }
@@ -60,7 +64,12 @@ func TestLongManifestOfLaterClusterVersionNamesRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := decodeManifest(data, 1000); err == nil || errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "9.1.0") {
+
+	_, err = decodeManifest(data, 1000)
+	if err == nil || errors.Is(err, ErrCorrupt) {
+		t.Fatalf("got %v, want an error other than ErrCorrupt", err)
+	}
+	if !strings.Contains(err.Error(), "9.1.0") {
 		t.Errorf("got %v, want an error that names version 9.1.0", err)
 	}
 }
@@ -102,8 +111,14 @@ func TestChainFieldsAreFixed(t *testing.T) {
 	t.Parallel()
 	var m Manifest
 	noError(t, json.Unmarshal([]byte(`{"chain":"shop-0000000001","position":5,"early":true}`), &m))
-	if m.Chain != ChainName("shop", 1) || m.Position != 5 || !m.IsEarly {
-		t.Errorf("got the manifest %+v", m.Summary)
+	if want := ChainName("shop", 1); m.Chain != want {
+		t.Errorf("the manifest has the chain %q, want %q", m.Chain, want)
+	}
+	if m.Position != 5 {
+		t.Errorf("the manifest has position %d, want 5", m.Position)
+	}
+	if !m.IsEarly {
+		t.Error("the manifest has IsEarly false, want true")
 	}
 
 	var c claim

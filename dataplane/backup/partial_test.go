@@ -37,8 +37,12 @@ func TestPartialBackupReplacesNoWholeOne(t *testing.T) {
 			t.Fatal(err)
 		}
 		m, err := r.Open(t.Context(), "partial")
-		if err != nil || m.CheckWhole() == nil || r.Read(t.Context(), m, 3, Visitor{}) != nil {
-			t.Fatalf("got %+v, %v; want a backup that lacks partition 3", m, err)
+		noError(t, err)
+		if m.CheckWhole() == nil {
+			t.Fatal("CheckWhole accepts a backup that lacks partition 3")
+		}
+		if err := r.Read(t.Context(), m, 3, Visitor{}); err != nil {
+			t.Fatalf("read the missing partition: got %v, want no error", err)
 		}
 
 		if s.makeOnly(t.Context(), "partial") == nil {
@@ -48,8 +52,14 @@ func TestPartialBackupReplacesNoWholeOne(t *testing.T) {
 			t.Errorf("after pruning: %v, %v", err, check(t, r, "whole"))
 		}
 
-		if err := s.makeOnly(t.Context(), "next"); err != nil || check(t, r, "next") != nil || !slices.Equal(c.copied, m.Missing) {
-			t.Errorf("the next backup: %v, %v; it has copied %v", err, check(t, r, "next"), c.copied)
+		if err := s.makeOnly(t.Context(), "next"); err != nil {
+			t.Fatalf("make the next backup: %v", err)
+		}
+		if err := check(t, r, "next"); err != nil {
+			t.Errorf("read the next backup: %v", err)
+		}
+		if !slices.Equal(c.copied, m.Missing) {
+			t.Errorf("the next backup has copied the partitions %v, want %v", c.copied, m.Missing)
 		}
 	})
 }

@@ -221,10 +221,19 @@ func (s *site) expect(backups, windows int) ([]Summary, Window) {
 	last := got[windows-1]
 	base, _, err := s.PlanRestore(ctx, last.From, "")
 	noError(s.t, err)
-	_, err = s.VerifyChanges(ctx, base)
+	if _, err := s.VerifyChanges(ctx, base); err != nil {
+		s.t.Fatalf("at %v: verify the window %v: %v", time.Now(), last, err)
+	}
+	if lag := s.position.Load() - last.end.Position; lag > 2 {
+		s.t.Fatalf("at %v: the window %v lags by %d entries, want at most 2", time.Now(), last, lag)
+	}
+
 	state := s.nodes[1].Map().Backups.Continuous
-	if err != nil || s.position.Load()-last.end.Position > 2 || state.WindowFrom != last.From.UnixMilli() || state.Failure != "" {
-		s.t.Fatalf("at %v: got the window %v and %+v, %v", time.Now(), last, state, err)
+	if want := last.From.UnixMilli(); state.WindowFrom != want {
+		s.t.Fatalf("at %v: the map reports a window from %d, want %d", time.Now(), state.WindowFrom, want)
+	}
+	if state.Failure != "" {
+		s.t.Fatalf("at %v: the map reports the failure %q, want none", time.Now(), state.Failure)
 	}
 	return all, last
 }
@@ -325,9 +334,16 @@ func TestGapBeginsNewChainAndEarlyBase(t *testing.T) {
 		s.position.Add(20)
 		s.pass(time.Minute)
 		all, w := s.expect(2, 2)
+		if !all[1].IsEarly {
+			t.Errorf("got %+v after the gap, want an early base", all[1])
+		}
+		if w.Chain <= all[0].Chain {
+			t.Errorf("the last window has the chain %q, want one after %q", w.Chain, all[0].Chain)
+		}
+
 		_, _, err := s.PlanRestore(t.Context(), inGap, "")
-		if !all[1].IsEarly || w.Chain <= all[0].Chain || !errors.Is(err, ErrOutsideWindow) || !strings.Contains(err.Error(), w.String()) {
-			t.Errorf("got %+v and %v", all, err)
+		if !errors.Is(err, ErrOutsideWindow) || !strings.Contains(err.Error(), w.String()) {
+			t.Errorf("a restore to the gap: got %v, want ErrOutsideWindow with the window %v", err, w)
 		}
 
 		_, err = s.Delete(t.Context(), all[0].Name)
@@ -373,8 +389,16 @@ func TestLargeChangesCauseEarlyBase(t *testing.T) {
 		path := s.files()[5].Path()
 		s.bucket.do("put", path, func() error { s.bucket.files[path] = File{Size: minEarlyBaseBytes}; return nil })
 		s.pass(5 * time.Minute)
-		if all, _ := s.List(t.Context()); len(all) != 2 || !all[1].IsEarly || all[1].Chain != all[0].Chain {
-			t.Errorf("got %+v, want one early base of the same chain", all)
+
+		all, _ := s.List(t.Context())
+		if len(all) != 2 {
+			t.Fatalf("got the backups %+v, want 2", all)
+		}
+		if !all[1].IsEarly {
+			t.Errorf("the second backup is %+v, want an early base", all[1])
+		}
+		if all[1].Chain != all[0].Chain {
+			t.Errorf("the second backup has the chain %q, want %q", all[1].Chain, all[0].Chain)
 		}
 	})
 }
@@ -498,8 +522,11 @@ func TestNoPointFollowsASwitch(t *testing.T) {
 			t.Helper()
 			s.pass(time.Minute)
 			all, err := s.List(t.Context())
-			if files := s.files(); err != nil || len(all) != 1 || files[len(files)-1] != last.ChangeFile {
-				t.Errorf("after %s: got %+v, %v and %v, want nothing after %v", after, all, err, files[len(files)-1], last.Time)
+			if err != nil || len(all) != 1 {
+				t.Errorf("after %s: got the backups %+v and %v, want one", after, all, err)
+			}
+			if files := s.files(); files[len(files)-1] != last.ChangeFile {
+				t.Errorf("after %s: the last change file is %+v, want %+v", after, files[len(files)-1], last.ChangeFile)
 			}
 		}
 
@@ -520,8 +547,13 @@ func TestNoPointFollowsASwitch(t *testing.T) {
 
 		s.changeMap(func(m *partition.Map) { m.Closure.IsClosed = false })
 		s.pass(5 * time.Second)
-		if reopened, err := s.NewestChanges(t.Context(), "shop"); err != nil || reopened.Fence != "" || reopened.Chain != last.Chain {
-			t.Errorf("after a cancellation: got %+v and %v, want the same chain to continue", reopened, err)
+		reopened, err := s.NewestChanges(t.Context(), "shop")
+		noError(t, err)
+		if reopened.Fence != "" {
+			t.Errorf("after a cancellation: got the fence %q, want none", reopened.Fence)
+		}
+		if reopened.Chain != last.Chain {
+			t.Errorf("after a cancellation: got the chain %q, want %q to continue", reopened.Chain, last.Chain)
 		}
 	})
 }
@@ -531,8 +563,13 @@ func TestClosedClusterMakesTheBaseThatItsSwitchNeeds(t *testing.T) {
 		s.position.Add(20)
 		s.closeForSwitch()
 		s.pass(time.Hour)
-		if all, err := s.List(t.Context()); err != nil || len(all) != 2 || all[1].Chain <= all[0].Chain {
-			t.Errorf("got %+v and %v, want one base backup after the gap", all, err)
+
+		all, err := s.List(t.Context())
+		if err != nil || len(all) != 2 {
+			t.Fatalf("got the backups %+v and %v, want 2", all, err)
+		}
+		if all[1].Chain <= all[0].Chain {
+			t.Errorf("the second backup has the chain %q, want one after %q", all[1].Chain, all[0].Chain)
 		}
 	})
 }
@@ -601,11 +638,16 @@ func TestSpoolLeavesDiskToData(t *testing.T) {
 	for spare, limit := range map[int64]int64{-1: minSpoolBytes, 1 << 30: 1 << 30, 1 << 40: maxSpoolBytes} {
 		s := newSpool(t.TempDir(), func() int64 { return spare })
 		s.bytes.Store(limit - 1)
-		_, errFits := s.Write([]byte{1})
-		_, errExceeds := s.Write([]byte{1})
-		if errFits != nil || errExceeds != errSpoolFull || s.isCrowdingOutData() {
-			t.Errorf("with %d spare bytes: got %v and %v", spare, errFits, errExceeds)
+		if _, err := s.Write([]byte{1}); err != nil {
+			t.Errorf("with %d spare bytes: the last byte that fits: %v", spare, err)
 		}
+		if _, err := s.Write([]byte{1}); err != errSpoolFull {
+			t.Errorf("with %d spare bytes: a byte beyond the limit: got %v, want errSpoolFull", spare, err)
+		}
+		if s.isCrowdingOutData() {
+			t.Errorf("with %d spare bytes: isCrowdingOutData is true, want false", spare)
+		}
+
 		spare = 0
 		if s.isCrowdingOutData() != (limit > minSpoolBytes) {
 			t.Errorf("a spool of %d bytes misjudges a disk without spare space", limit)

@@ -213,9 +213,14 @@ func TestBackupHasAllPiecesInOrder(t *testing.T) {
 	inBubble(t, func(t *testing.T, r Repository, _ *memoryBucket, c *fakeCluster) {
 		m := mustCreate(t, r, c, "a", smallSizes)
 		read, err := r.Open(t.Context(), "a")
-		if err = errors.Join(err, check(t, r, "a")); err != nil || !reflect.DeepEqual(read, m) || len(m.Objects) < 3 {
-			t.Errorf("read %+v, %v; want %+v with several objects", read, err, m)
+		noError(t, err, check(t, r, "a"))
+		if !reflect.DeepEqual(read, m) {
+			t.Errorf("read the manifest %+v, want %+v", read, m)
 		}
+		if len(m.Objects) < 3 {
+			t.Errorf("the backup has %d objects, want at least 3", len(m.Objects))
+		}
+
 		if _, err := r.Create(t.Context(), c, Options{Name: "a"}); !errors.Is(err, ErrExists) {
 			t.Errorf("the same name again: got %v, want ErrExists", err)
 		}
@@ -243,8 +248,11 @@ func TestUnchangedPartitionsAreShared(t *testing.T) {
 			t.Errorf("%d of %d bytes are new, want those of one partition", m.NewBytes, m.Bytes)
 		}
 
-		if d, err := r.Delete(t.Context(), "a"); err != nil || d.FreedBytes != 0 || check(t, r, "b") != nil {
-			t.Errorf("delete a: %+v, %v; b then: %v", d, err, check(t, r, "b"))
+		if d, err := r.Delete(t.Context(), "a"); err != nil || d.FreedBytes != 0 {
+			t.Errorf("delete a: got %+v and %v, want no bytes freed", d, err)
+		}
+		if err := check(t, r, "b"); err != nil {
+			t.Errorf("b after the deletion of a: %v", err)
 		}
 
 		c.sequences = [8]uint64{0, 5, 5, 5, 5, 5, 5, 5}
@@ -378,8 +386,11 @@ func TestObjectsOfKilledBackupAreRemovedLater(t *testing.T) {
 		b.before = nil
 		b.Put(t.Context(), backupsDir+"123-a"+manifestSuffix+PartialSuffix, nil)
 		time.Sleep(pendingTimeout) //nolint:forbidigo // in virtual time
-		if d, err := r.Delete(t.Context()); err != nil || d.FreedBytes == 0 || len(b.files) > 0 {
-			t.Errorf("got %+v, %v, and the files %v", d, err, b.files)
+		if d, err := r.Delete(t.Context()); err != nil || d.FreedBytes == 0 {
+			t.Errorf("got %+v and %v, want some bytes freed", d, err)
+		}
+		if len(b.files) > 0 {
+			t.Errorf("the deletion has left %v, want no file", b.files)
 		}
 	})
 }
@@ -454,9 +465,15 @@ func TestBackupOfWithdrawnClusterVersionIsRejectedAndKept(t *testing.T) {
 		r, b := newRepository()
 		b.Put(t.Context(), manifestPath("old"), gzipped(`{`+mark+`,"id":"x","objects":[{"name":"x"}],"partitions":[{}]}`))
 		b.Put(t.Context(), Object{Name: "x"}.path(), nil)
-		if _, err := r.Open(t.Context(), "old"); err == nil || errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "holdfast export") {
-			t.Errorf("%s: got %v, want an error that names the way out", mark, err)
+
+		_, err := r.Open(t.Context(), "old")
+		if err == nil || errors.Is(err, ErrCorrupt) {
+			t.Fatalf("%s: got %v, want an error other than ErrCorrupt", mark, err)
 		}
+		if !strings.Contains(err.Error(), "holdfast export") {
+			t.Errorf("%s: got %v, want an error that names holdfast export", mark, err)
+		}
+
 		if _, err := r.Delete(t.Context()); err != nil || len(b.files) != 2 {
 			t.Errorf("%s: got %v and the files %v, want both files", mark, err, b.files)
 		}

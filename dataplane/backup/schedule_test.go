@@ -135,11 +135,17 @@ func TestScheduleMakesEachBackupOnce(t *testing.T) {
 			for _, hour := range hours {
 				want = append(want, "2000-01-01T"+hour+"0000Z")
 			}
+
 			all, err := r.List(t.Context())
-			made := first.captures.Load() + second.captures.Load()
-			if err != nil || made != captures || len(all) != len(want) ||
-				slices.ContainsFunc(all, func(s Summary) bool { return !slices.Contains(want, s.Name) }) {
-				t.Fatalf("at %v: %d captures and %+v, %v; want %d and %v", time.Now(), made, all, err, captures, want)
+			if err != nil {
+				t.Fatalf("at %v: %v", time.Now(), err)
+			}
+			if made := first.captures.Load() + second.captures.Load(); made != captures {
+				t.Fatalf("at %v: %d captures, want %d", time.Now(), made, captures)
+			}
+			isUnwanted := func(s Summary) bool { return !slices.Contains(want, s.Name) }
+			if len(all) != len(want) || slices.ContainsFunc(all, isUnwanted) {
+				t.Fatalf("at %v: got the backups %+v, want %v", time.Now(), all, want)
 			}
 		}
 
@@ -298,8 +304,13 @@ func TestBackupsOfFastClockDisplaceNoOthers(t *testing.T) {
 		if made.Name != "now" || !errors.Is(err, ErrFuture) {
 			t.Errorf("got %+v and %v, want a backup and ErrFuture", made, err)
 		}
-		if all, err := r.List(t.Context()); err != nil || len(all) != 4 || all[0].Name != "kept" {
-			t.Errorf("got %+v and %v, want all but the expired backup", all, err)
+
+		all, err := r.List(t.Context())
+		if err != nil || len(all) != 4 {
+			t.Fatalf("got %+v and %v, want all 4 backups but the expired one", all, err)
+		}
+		if all[0].Name != "kept" {
+			t.Errorf("the oldest backup is %q, want kept", all[0].Name)
 		}
 	})
 }

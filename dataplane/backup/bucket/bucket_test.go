@@ -51,8 +51,16 @@ func TestBucketsKeepFiles(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if files, err := b.List(ctx, "objects/"); err != nil || len(files) != 2 || files["objects/a"].Size != 10 || files["objects/a"].Modified.IsZero() {
-			t.Errorf("%s has %v, %v; want a and empty", url, files, err)
+
+		files, err := b.List(ctx, "objects/")
+		if err != nil || len(files) != 2 {
+			t.Fatalf("%s has %v, %v; want a and empty", url, files, err)
+		}
+		if got := files["objects/a"].Size; got != 10 {
+			t.Errorf("%s: a has %d bytes, want 10", url, got)
+		}
+		if files["objects/a"].Modified.IsZero() {
+			t.Errorf("%s: a has no modification time", url)
 		}
 
 		if part, err := b.Get(ctx, "objects/a", 2, 3); err != nil || string(part) != "234" {

@@ -263,8 +263,14 @@ func TestStandbyEqualsItsPointDespiteLateBatches(t *testing.T) {
 			s.hasFaults = false
 			s.late = nil
 			s.m.Standby.Promotion = partition.Promotion{Number: 1, IsRunning: true}
-			if err := s.step(current); err != nil || !s.m.Standby.IsReady() || !maps.Equal(s.keys, s.source.keys) {
-				t.Errorf("seed %d: got %v and %v, want %v", seed, err, s.keys, s.source.keys)
+			if err := s.step(current); err != nil {
+				t.Errorf("seed %d: the last step: %v", seed, err)
+			}
+			if !s.m.Standby.IsReady() {
+				t.Errorf("seed %d: got %+v, want a ready standby", seed, s.m.Standby)
+			}
+			if !maps.Equal(s.keys, s.source.keys) {
+				t.Errorf("seed %d: got the keys %v, want %v", seed, s.keys, s.source.keys)
 			}
 		})
 	}
@@ -286,10 +292,18 @@ func TestStandbyStopsAtLastGoodPoint(t *testing.T) {
 
 		f := s.newFollower()
 		must(t, s.step(f))
-		broken, isBroken := errors.AsType[*backup.BrokenChainError](s.step(f))
+		err := s.step(f)
+		broken, isBroken := errors.AsType[*backup.BrokenChainError](err)
+		if !isBroken {
+			t.Fatalf("%s: got %v, want a BrokenChainError", name, err)
+		}
+		if broken.LastGood.Position != good.Position {
+			t.Errorf("%s: the last good position is %d, want %d", name, broken.LastGood.Position, good.Position)
+		}
+
 		p := s.m.Standby.Progress
-		if !isBroken || broken.LastGood.Position != good.Position || p.Point != pointOf(good.Cursor) {
-			t.Errorf("%s: got %v at %+v, want the point %v", name, broken, p, good)
+		if want := pointOf(good.Cursor); p.Point != want {
+			t.Errorf("%s: got the point %v, want %v", name, p.Point, want)
 		}
 		if !p.IsConsistent() || s.m.Standby.IsReady() {
 			t.Errorf("%s: got %+v, want a standby that only --allow-data-loss can promote", name, p)
@@ -309,9 +323,19 @@ func TestReadyStandbyReportsTheSourceBeyondAGap(t *testing.T) {
 		s.source.addFile(0)
 
 		must(t, s.step(s.newFollower()))
+		if !s.m.Standby.IsReady() {
+			t.Errorf("source fence %q: got %+v, want a ready standby", fence, s.m.Standby)
+		}
+
 		p := s.m.Standby.Progress
-		if !s.m.Standby.IsReady() || p.Point != applied || p.Newest != s.source.last.Time.UnixMilli() || p.Fence != want {
-			t.Errorf("got %+v, want the point %v, the newest time %v and the fence %q", p, applied, s.source.last.Time, want)
+		if p.Point != applied {
+			t.Errorf("source fence %q: got the point %v, want %v", fence, p.Point, applied)
+		}
+		if newest := s.source.last.Time.UnixMilli(); p.Newest != newest {
+			t.Errorf("source fence %q: got the newest time %d, want %d", fence, p.Newest, newest)
+		}
+		if p.Fence != want {
+			t.Errorf("source fence %q: got the fence %q, want %q", fence, p.Fence, want)
 		}
 	}
 }
@@ -328,8 +352,14 @@ func TestBaseTakesThePlaceOfTheLastPointThatItIncludes(t *testing.T) {
 		f := s.newFollower()
 		f.cluster = s.Map()
 		f.progress.Point = pointOf(base.Cursor())
-		if err := f.noteNewestFile(t.Context()); err != nil || f.progress.Fence != want || f.progress.Interval != 60 {
-			t.Errorf("with %d later writes: got %+v and %v, want the fence %q and the interval", laterWrites, f.progress, err, want)
+		if err := f.noteNewestFile(t.Context()); err != nil {
+			t.Fatalf("with %d later writes: %v", laterWrites, err)
+		}
+		if f.progress.Fence != want {
+			t.Errorf("with %d later writes: got the fence %q, want %q", laterWrites, f.progress.Fence, want)
+		}
+		if f.progress.Interval != 60 {
+			t.Errorf("with %d later writes: got the interval %d, want 60", laterWrites, f.progress.Interval)
 		}
 	}
 }

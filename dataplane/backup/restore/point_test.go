@@ -66,8 +66,11 @@ func TestTemporaryFileIsHiddenAndVerified(t *testing.T) {
 	must(t, s.put(0, "key", []byte("secret")))
 	stored, err := io.ReadAll(io.NewSectionReader(s.file, 0, s.fileBytes))
 	must(t, err)
-	if names, _ := os.ReadDir(s.dir); len(names) > 0 || len(stored) == 0 || bytes.Contains(stored, []byte("secret")) {
-		t.Fatalf("got the files %v with %q", names, stored)
+	if names, _ := os.ReadDir(s.dir); len(names) > 0 {
+		t.Fatalf("the directory shows the files %v, want none", names)
+	}
+	if len(stored) == 0 || bytes.Contains(stored, []byte("secret")) {
+		t.Fatalf("the file contains %q, want the value encrypted", stored)
 	}
 
 	for i := range stored {
@@ -136,9 +139,15 @@ func TestNewestPointOfACluster(t *testing.T) {
 	expect := func(name string, files int, later time.Time) {
 		t.Helper()
 		newest, plan, err := PlanNewest(t.Context(), r, base, time.Now())
-		omitted := FindOmissions(t.Context(), r, newest, plan)
-		if err != nil || newest.Name != name || len(plan) != files || !omitted.LaterTime.Equal(later) {
-			t.Errorf("got %s, %d files, %+v and %v; want %s, %d and %v", newest.Name, len(plan), omitted, err, name, files, later)
+		must(t, err)
+		if newest.Name != name {
+			t.Errorf("got the backup %s, want %s", newest.Name, name)
+		}
+		if len(plan) != files {
+			t.Errorf("got %d change files, want %d", len(plan), files)
+		}
+		if omitted := FindOmissions(t.Context(), r, newest, plan); !omitted.LaterTime.Equal(later) {
+			t.Errorf("got the later time %v, want %v", omitted.LaterTime, later)
 		}
 	}
 

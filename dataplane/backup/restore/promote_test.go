@@ -133,9 +133,14 @@ func TestPromotionIsRefusedBesideRunningSource(t *testing.T) {
 
 			_, err := test.promotion.Run(t.Context())
 			isRefused := errors.Is(err, ErrNotPromotable) && strings.Contains(err.Error(), test.refusal)
-			isOpen := c.state.Restore.Phase == partition.RestoreComplete
-			if isRefused != (test.refusal != "") || isOpen == isRefused || c.state.Standby.Promotion.IsRunning {
-				t.Errorf("%s: got %v and %+v, want the refusal %q", name, err, c.state.Standby, test.refusal)
+			if want := test.refusal != ""; isRefused != want {
+				t.Errorf("%s: got %v, want the refusal %q", name, err, test.refusal)
+			}
+			if phase := c.state.Restore.Phase; (phase == partition.RestoreComplete) == isRefused {
+				t.Errorf("%s: the restore is in the phase %q, want it complete: %t", name, phase, !isRefused)
+			}
+			if c.state.Standby.Promotion.IsRunning {
+				t.Errorf("%s: the promotion is still running", name)
 			}
 			if took := time.Since(c.began); took > test.longest {
 				t.Errorf("%s: it took %v, want at most %v", name, took, test.longest)

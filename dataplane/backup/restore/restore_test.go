@@ -78,8 +78,12 @@ func TestPassContinuesAfterDamageAndShowsProgress(t *testing.T) {
 			}
 			return map[partition.ID]error{2: backup.ErrCorrupt, 40: capture.ErrCorrupt}[id]
 		})
-		if err != nil || p.damage == nil || !strings.Contains(p.damage.Error(), "[2 40]") || !slices.Equal(seen, []Progress{{stageKeys, 63, 64}}) {
-			t.Errorf("got %v, the damage %v and the progress %v", err, p.damage, seen)
+		must(t, err)
+		if p.damage == nil || !strings.Contains(p.damage.Error(), "[2 40]") {
+			t.Errorf("got the damage %v, want that of the partitions [2 40]", p.damage)
+		}
+		if want := []Progress{{stageKeys, 63, 64}}; !slices.Equal(seen, want) {
+			t.Errorf("got the progress %v, want %v", seen, want)
 		}
 	})
 }

@@ -70,9 +70,16 @@ func TestCommitRecordsResolveLocks(t *testing.T) {
 			withoutHome := &result{items: map[string]Item{}}
 			must(t, s.Run(t.Context(), []partition.ID{0}, withoutHome))
 
-			for _, r := range []*result{all, withoutHome} {
-				if got := r.items["0-key"]; string(got.Value) != test.want || got.IsCertain != test.isCertain || (len(r.warnings) == 0) != test.isCertain {
-					t.Errorf("got %q, certain: %t, and %v; want %q, certain: %t", got.Value, got.IsCertain, r.warnings, test.want, test.isCertain)
+			for scope, r := range map[string]*result{"all partitions": all, "without the home partition": withoutHome} {
+				got := r.items["0-key"]
+				if string(got.Value) != test.want {
+					t.Errorf("%s: got the value %q, want %q", scope, got.Value, test.want)
+				}
+				if got.IsCertain != test.isCertain {
+					t.Errorf("%s: the value is certain: %t, want %t", scope, got.IsCertain, test.isCertain)
+				}
+				if (len(r.warnings) == 0) != test.isCertain {
+					t.Errorf("%s: got the warnings %v, want any: %t", scope, r.warnings, !test.isCertain)
 				}
 			}
 		})
