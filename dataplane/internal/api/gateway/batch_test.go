@@ -61,8 +61,14 @@ func TestBatch(t *testing.T) {
 		if v := got.Results[5].Value; v == nil || len(*v) != firstReadSize+1 {
 			t.Errorf("got %+v for the large value, want all of it", got.Results[5])
 		}
-		if got.Results[0].ETag == "" || *got.Results[3].Existed || got.Results[2].ETag == "" {
-			t.Errorf("got results %+v, want an ETag for the put and the failed condition, and existed false for the delete", got.Results)
+		if got.Results[0].ETag == "" {
+			t.Error("put: got no ETag, want one")
+		}
+		if got.Results[2].ETag == "" {
+			t.Error("failed condition: got no ETag, want the current one")
+		}
+		if *got.Results[3].Existed {
+			t.Error("delete of a missing key: got existed true, want false")
 		}
 
 		n.do("GET", "/v1/kv/%ff", "").want(t, 200, "")
@@ -281,8 +287,14 @@ func TestValueInJSON(t *testing.T) {
 		"": true, "a\tb\n": true, "<&>": true, "\x1b[1mbold text\x1b[0m in a terminal": true,
 		"\xff": false, "\x00\x01\x02": false,
 	} {
-		if text, base64 := jsonValueOf([]byte(value)); (text != nil) != isText || (isText && *text != value) || (!isText && string(base64) != value) {
-			t.Errorf("%q: got text %v and base64 %q, want text: %v", value, text, base64, isText)
+		text, base64 := jsonValueOf([]byte(value))
+		switch {
+		case (text != nil) != isText:
+			t.Errorf("%q: got it as text: %t, want %t", value, text != nil, isText)
+		case isText && *text != value:
+			t.Errorf("%q: got text %q, want the same", value, *text)
+		case !isText && string(base64) != value:
+			t.Errorf("%q: got bytes %q for base64, want the same", value, base64)
 		}
 	}
 	if got := string(httpguard.MarshalJSON("<&>")); got != "\"<&>\"\n" {

@@ -51,8 +51,14 @@ func TestAttemptsAfterBrokenConnectionAreNumbered(t *testing.T) {
 			}
 
 			body := string(serve(t, f, Limits{}).post(test.path, test.body).want(t, 200, "").body)
-			if !strings.Contains(body, test.want) || strings.Contains(body, "outcome-unknown") || len(attempts) != 2 {
-				t.Errorf("%s: got %.200s after the attempts %v, want %s after two requests", test.path, body, attempts, test.want)
+			if !strings.Contains(body, test.want) {
+				t.Errorf("%s: got %.200s, want %s in it", test.path, body, test.want)
+			}
+			if strings.Contains(body, "outcome-unknown") {
+				t.Errorf("%s: got %.200s, want no unknown outcome", test.path, body)
+			}
+			if len(attempts) != 2 {
+				t.Errorf("%s: got %d requests with the attempts %v, want 2", test.path, len(attempts), attempts)
 			}
 		})
 	}

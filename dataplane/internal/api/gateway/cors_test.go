@@ -39,10 +39,16 @@ func (n *testNode) preflight(origin, method, path string) response {
 // had no cookies and no client certificate.
 func (r response) wantReadable(t *testing.T) {
 	t.Helper()
-	h := r.Header
-	if h.Get(allowOrigin) != appOrigin || h.Get("Access-Control-Expose-Headers") != "*" ||
-		h.Get("Vary") != "Origin" || h.Get("Access-Control-Allow-Credentials") != "" {
-		t.Errorf("%s %s: got %d with %v, want that the page can read it, without credentials", r.Request.Method, r.Request.URL, r.StatusCode, h)
+	for name, want := range map[string]string{
+		allowOrigin:                        appOrigin,
+		"Access-Control-Expose-Headers":    "*",
+		"Access-Control-Allow-Credentials": "",
+		"Vary":                             "Origin",
+	} {
+		if got := r.Header.Get(name); got != want {
+			t.Errorf("%s %s: got %d with %s %q, want %q",
+				r.Request.Method, r.Request.URL, r.StatusCode, name, got, want)
+		}
 	}
 }
 
@@ -72,11 +78,20 @@ func TestPagesReachOnlyKeys(t *testing.T) {
 
 			open++
 			got.wantReadable(t)
-			h := preflight.want(t, 204, "").Header
-			isAllowed := h.Get(allowOrigin) == appOrigin && h.Get("Access-Control-Allow-Methods") == method &&
-				h.Get("Access-Control-Allow-Headers") == "authorization,if-match"
-			if got.StatusCode == http.StatusForbidden || !isAllowed || h.Get("Access-Control-Allow-Credentials") != "" {
-				t.Errorf("%s %s: got %d after a preflight with %v, want it allowed without credentials", method, path, got.StatusCode, h)
+			if got.StatusCode == http.StatusForbidden {
+				t.Errorf("%s %s: got status 403, want it allowed", method, path)
+			}
+
+			preflight.want(t, 204, "")
+			for name, want := range map[string]string{
+				allowOrigin:                        appOrigin,
+				"Access-Control-Allow-Methods":     method,
+				"Access-Control-Allow-Headers":     "authorization,if-match",
+				"Access-Control-Allow-Credentials": "",
+			} {
+				if got := preflight.Header.Get(name); got != want {
+					t.Errorf("preflight of %s %s: got %s %q, want %q", method, path, name, got, want)
+				}
 			}
 			return nil
 		})

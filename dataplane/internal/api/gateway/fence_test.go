@@ -75,8 +75,14 @@ func TestFenceEndsRequestInFlight(t *testing.T) {
 
 				began := time.Now()
 				r := n.do("PUT", "/v1/kv/k?timeout=50s", "v")
-				if r.StatusCode != test.status || !strings.Contains(string(r.body), fenceReason) || time.Since(began) > 20*time.Second {
-					t.Errorf("got %d %s after %v, want %d with the reason at once", r.StatusCode, r.body, time.Since(began), test.status)
+				if r.StatusCode != test.status {
+					t.Errorf("got status %d, want %d", r.StatusCode, test.status)
+				}
+				if !strings.Contains(string(r.body), fenceReason) {
+					t.Errorf("got %s, want the reason %q in it", r.body, fenceReason)
+				}
+				if took := time.Since(began); took > 20*time.Second {
+					t.Errorf("the request ended after %v, want at most 20s", took)
 				}
 			})
 		})

@@ -108,8 +108,15 @@ func TestRequestWaitsForPrimary(t *testing.T) {
 
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if op := f.sent[0]; op.Epoch != 3 || op.Request.Counter == 0 || op.Deadline == 0 {
-			t.Fatalf("sent %+v, want epoch 3, a request ID and a deadline", op)
+		op := f.sent[0]
+		if op.Epoch != 3 {
+			t.Errorf("sent epoch %d, want 3", op.Epoch)
+		}
+		if op.Request.Counter == 0 {
+			t.Errorf("sent request ID %+v, want one with a counter", op.Request)
+		}
+		if op.Deadline == 0 {
+			t.Error("sent no deadline, want one")
 		}
 	})
 }

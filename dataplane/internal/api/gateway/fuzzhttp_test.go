@@ -54,7 +54,7 @@ func FuzzHTTP(f *testing.F) {
 		response, err := http.ReadResponse(bufio.NewReader(c), &http.Request{Method: string(method)})
 		if err != nil {
 			if timeout, ok := err.(net.Error); ok && timeout.Timeout() {
-				t.Fatalf("no complete response to %q within 10s", raw)
+				t.Fatalf("no complete response to %q within 1m", raw)
 			}
 			return
 		}
@@ -81,8 +81,15 @@ func checkResponse(t *testing.T, raw []byte, response *http.Response) {
 		Code   string
 		Status int
 	}
-	if err := json.Unmarshal(body, &problem); err != nil || problem.Status != response.StatusCode || problem.Code == "" {
-		t.Fatalf("%q: got status %d with %s, %v, want a problem with the same status", raw, response.StatusCode, body, err)
+	if err := json.Unmarshal(body, &problem); err != nil {
+		t.Fatalf("%q: got status %d with %s, want a problem: %v", raw, response.StatusCode, body, err)
+	}
+	if problem.Status != response.StatusCode {
+		t.Fatalf("%q: got status %d in the problem, want %d as in the response",
+			raw, problem.Status, response.StatusCode)
+	}
+	if problem.Code == "" {
+		t.Fatalf("%q: got %s, want a problem with a code", raw, body)
 	}
 }
 

@@ -73,10 +73,14 @@ func FuzzBatch(f *testing.F) {
 	fuzzJSON(f, "/v1/batch", apply, func(t *testing.T, body []byte, sent []replica.Operation) {
 		keys := map[string]bool{}
 		for i := range sent {
-			if key := string(sent[i].Key); key == "" || len(key) > request.MaxKeySize || keys[key] {
-				t.Fatalf("%q: ran an operation on key %q, want each once with 1 to %d bytes", body, key, request.MaxKeySize)
+			key := string(sent[i].Key)
+			if key == "" || len(key) > request.MaxKeySize {
+				t.Fatalf("%q: ran an operation on a key of %d bytes, want 1 to %d", body, len(key), request.MaxKeySize)
 			}
-			keys[string(sent[i].Key)] = true
+			if keys[key] {
+				t.Fatalf("%q: ran a second operation on key %q, want only one", body, key)
+			}
+			keys[key] = true
 		}
 	})
 }

@@ -35,9 +35,20 @@ func (b *endingBackend) serveWatch(t *testing.T, g *Gateway, r *http.Request) (c
 	if w.Code/100 == 4 && bytes.Contains(w.Body.Bytes(), []byte(`"code":"`)) && b.got == nil {
 		return "", false
 	}
+
+	if w.Code != http.StatusOK {
+		t.Fatalf("%s %s: got %d %s, want 200, or a problem before a watch begins", r.Method, r.URL, w.Code, w.Body)
+	}
 	var m message
-	if err := json.Unmarshal(w.Body.Bytes(), &m); err != nil || w.Code != http.StatusOK || len(m.Events) != 1 || m.Events[0].Type != "end" || b.got == nil {
-		t.Fatalf("%s %s: got %d %s (%v), want a problem or the end of a watch", r.Method, r.URL, w.Code, w.Body, err)
+	if err := json.Unmarshal(w.Body.Bytes(), &m); err != nil {
+		t.Fatalf("%s %s: got %s, want a message: %v", r.Method, r.URL, w.Body, err)
+	}
+	if len(m.Events) != 1 || m.Events[0].Type != "end" {
+		t.Fatalf("%s %s: got events %+v, want only the end", r.Method, r.URL, m.Events)
+	}
+
+	if b.got == nil {
+		t.Fatalf("%s %s: the backend got no watch, want one", r.Method, r.URL)
 	}
 	if n := len(b.got.Text); n > request.MaxKeySize || (b.got.IsKey && n == 0) {
 		t.Fatalf("%s %s: got a target of %d bytes, want at most %d", r.Method, r.URL, n, request.MaxKeySize)
@@ -82,10 +93,18 @@ func FuzzWatchBody(f *testing.F) {
 			t.Fatalf("%q was accepted, but is not valid: %v", body, err)
 		}
 
-		text := want.Prefix + want.Key + string(want.PrefixBase64) + string(want.KeyBase64)
-		if q := b.got; q.Text != text || q.Values != want.Values || q.Initial != want.Initial ||
-			(q.Cursor != nil) != (want.Cursor != "" && want.Cursor != resyncPosition) {
-			t.Fatalf("%q: got request %+v, want %+v", body, q, want)
+		q := b.got
+		if text := want.Prefix + want.Key + string(want.PrefixBase64) + string(want.KeyBase64); q.Text != text {
+			t.Errorf("%q: got target %q, want %q", body, q.Text, text)
+		}
+		if q.Values != want.Values {
+			t.Errorf("%q: got values %t, want %t", body, q.Values, want.Values)
+		}
+		if q.Initial != want.Initial {
+			t.Errorf("%q: got initial %t, want %t", body, q.Initial, want.Initial)
+		}
+		if hasCursor := want.Cursor != "" && want.Cursor != resyncPosition; (q.Cursor != nil) != hasCursor {
+			t.Errorf("%q: got a cursor: %t, want %t", body, q.Cursor != nil, hasCursor)
 		}
 	})
 }

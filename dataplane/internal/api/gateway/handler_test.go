@@ -181,8 +181,17 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 		} {
 			r := n.do(test.method, test.path, test.body, test.headers...).want(t, test.status, test.code)
 			var d httpguard.Problem
-			if err := json.Unmarshal(r.body, &d); err != nil || d.Status != test.status || d.Title == "" || d.Detail == "" || d.Type == "" {
-				t.Errorf("%s %s: got %s (%v), want all fields of a problem", test.method, test.path, r.body, err)
+			if err := json.Unmarshal(r.body, &d); err != nil {
+				t.Fatalf("%s %s: got %s, want a problem: %v", test.method, test.path, r.body, err)
+			}
+
+			if d.Status != test.status {
+				t.Errorf("%s %s: got status %d in the problem, want %d", test.method, test.path, d.Status, test.status)
+			}
+			for field, text := range map[string]string{"title": d.Title, "detail": d.Detail, "type": d.Type} {
+				if text == "" {
+					t.Errorf("%s %s: got %s, want a problem with a %s", test.method, test.path, r.body, field)
+				}
 			}
 			if test.status == 405 && !strings.Contains(r.Header.Get("Allow"), "GET, HEAD") {
 				t.Errorf("%s %s: got Allow %q, want GET and HEAD in it", test.method, test.path, r.Header.Get("Allow"))

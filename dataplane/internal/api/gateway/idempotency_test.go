@@ -59,9 +59,14 @@ func TestFingerprint(t *testing.T) {
 		t.Errorf("same request: got %v, want %v", got, was)
 	}
 
-	if newIdempotency("reader", "name", &first).ID == was.ID || newIdempotency("", "name", &other).ID == was.ID ||
-		newIdempotency("", "another", &retried).ID == was.ID {
-		t.Error("another key or Idempotency-Key gives the same ID")
+	if newIdempotency("reader", "name", &first).ID == was.ID {
+		t.Errorf("another caller: got ID %x again, want another", was.ID)
+	}
+	if newIdempotency("", "name", &other).ID == was.ID {
+		t.Errorf("another key: got ID %x again, want another", was.ID)
+	}
+	if newIdempotency("", "another", &retried).ID == was.ID {
+		t.Errorf("another Idempotency-Key: got ID %x again, want another", was.ID)
 	}
 }
 
@@ -95,8 +100,18 @@ func TestTTLAndIdempotencyKey(t *testing.T) {
 		with := f.sent[0]
 		without := f.sent[1]
 		f.mu.Unlock()
-		if with.TTL != 90*time.Second || with.Idempotency == nil || without.TTL != 0 || without.Idempotency != nil {
-			t.Errorf("with both: sent %v and %v; without: sent %v and %v", with.TTL, with.Idempotency, without.TTL, without.Idempotency)
+
+		if with.TTL != 90*time.Second {
+			t.Errorf("with ttl: sent TTL %v, want 1m30s", with.TTL)
+		}
+		if with.Idempotency == nil {
+			t.Error("with Idempotency-Key: sent no idempotency, want one")
+		}
+		if without.TTL != 0 {
+			t.Errorf("without ttl: sent TTL %v, want 0", without.TTL)
+		}
+		if without.Idempotency != nil {
+			t.Errorf("without Idempotency-Key: sent idempotency %v, want none", without.Idempotency)
 		}
 
 		for outcome, want := range map[replica.Outcome]struct {
@@ -138,10 +153,22 @@ func TestPatchChangesOnlyTTL(t *testing.T) {
 		}
 
 		patched := n.do("PATCH", "/v1/kv/k?ttl=1h", "", "If-Match", first).want(t, 200, "").Header.Get("ETag")
+		if patched == first {
+			t.Errorf("PATCH: got the old ETag %s, want a new one", patched)
+		}
+
 		got := n.do("GET", "/v1/kv/k", "").want(t, 200, "")
-		if h := got.Header; string(got.body) != "v" || h.Get("ETag") != patched || patched == first ||
-			h.Get("Holdfast-Expires-In") != "3600.000" || h.Get("Content-Type") != "text/plain" {
-			t.Errorf("after a PATCH: got %q with %v, want the same value with ETag %s, for an hour", got.body, h, patched)
+		if string(got.body) != "v" {
+			t.Errorf("after a PATCH: got value %q, want %q", got.body, "v")
+		}
+		for name, want := range map[string]string{
+			"ETag":                patched,
+			"Holdfast-Expires-In": "3600.000",
+			"Content-Type":        "text/plain",
+		} {
+			if value := got.Header.Get(name); value != want {
+				t.Errorf("after a PATCH: got %s %q, want %q", name, value, want)
+			}
 		}
 
 		n.do("PATCH", "/v1/kv/k?ttl=none", "").want(t, 200, "")
@@ -172,10 +199,15 @@ func TestFormatIsReturned(t *testing.T) {
 			n.do("PUT", "/v1/kv/k", "the bytes", headers...)
 
 			for _, method := range []string{"GET", "HEAD"} {
-				got := n.do(method, "/v1/kv/k", "", "Accept-Encoding", "identity").want(t, 200, "")
-				if h := got.Header; h.Get("Content-Type") != test.wantType || h.Get("Content-Encoding") != test.wantEncoding ||
-					h.Get("Holdfast-Content-Encoding") != test.wantEncoding {
-					t.Errorf("%s after a PUT with %q: got %v, want %q and %q", method, headers, h, test.wantType, test.wantEncoding)
+				r := n.do(method, "/v1/kv/k", "", "Accept-Encoding", "identity").want(t, 200, "")
+				for name, want := range map[string]string{
+					"Content-Type":              test.wantType,
+					"Content-Encoding":          test.wantEncoding,
+					"Holdfast-Content-Encoding": test.wantEncoding,
+				} {
+					if got := r.Header.Get(name); got != want {
+						t.Errorf("%s after a PUT with %q: got %s %q, want %q", method, headers, name, got, want)
+					}
 				}
 			}
 		}

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -33,7 +34,7 @@ func TestMemoryIsReservedBeforeLargeRead(t *testing.T) {
 			return sizes
 		}
 
-		if sizes := read("GET", 200); len(sizes) != 2 || sizes[0] != smallValueSize || sizes[1] != value {
+		if sizes := read("GET", 200); !slices.Equal(sizes, []int{smallValueSize, value}) {
 			t.Errorf("GET: sent reads with MaxValueSize %v, want %d and %d", sizes, smallValueSize, value)
 		}
 

@@ -53,9 +53,22 @@ func TestListPages(t *testing.T) {
 					i.Key.Text = `""`
 				}
 				got = append(got, i.Key.Text)
-				if i.ETag == "" || i.ContentType != "text/plain" || i.ExpiresIn == nil || *i.ExpiresIn != mapjson.Seconds(time.Minute) ||
-					strings.Contains(query, "values") != (i.Value != nil || i.ValueBase64 != nil) {
-					t.Errorf("%s: got item %+v", query, i)
+
+				item := fmt.Sprintf("%s: item %s", query, i.Key.Text)
+				if i.ETag == "" {
+					t.Errorf("%s: got no ETag, want one", item)
+				}
+				if i.ContentType != "text/plain" {
+					t.Errorf("%s: got content type %q, want text/plain", item, i.ContentType)
+				}
+				if i.ExpiresIn == nil {
+					t.Errorf("%s: got no expiry, want 1m", item)
+				} else if *i.ExpiresIn != mapjson.Seconds(time.Minute) {
+					t.Errorf("%s: got an expiry in %v, want 1m", item, time.Duration(*i.ExpiresIn))
+				}
+				hasValue := i.Value != nil || i.ValueBase64 != nil
+				if wantValue := strings.Contains(query, "values"); hasValue != wantValue {
+					t.Errorf("%s: got a value: %t, want %t", item, hasValue, wantValue)
 				}
 			}
 
@@ -137,8 +150,15 @@ func TestListStream(t *testing.T) {
 		n.do("GET", "/v1/kv?limit=10", "", "Accept", "application/x-ndjson").want(t, 400, "bad-limit")
 		r := n.do("GET", "/v1/kv?values=true", "", "Accept", "text/plain", "Accept", "application/x-ndjson").want(t, 200, "")
 		lines := strings.Split(strings.TrimSpace(string(r.body)), "\n")
-		if len(lines) != 26 || lines[25] != `{"end":true}` || !strings.Contains(lines[24], `"key":"k24"`) || !strings.Contains(lines[24], `"value":"v"`) {
-			t.Errorf("got %d lines, which end with %q; want 25 keys and the end", len(lines), lines[max(0, len(lines)-2):])
+		if len(lines) != 26 {
+			t.Fatalf("got %d lines, which end with %q; want 25 keys and the end",
+				len(lines), lines[max(0, len(lines)-2):])
+		}
+		if !strings.Contains(lines[24], `"key":"k24"`) || !strings.Contains(lines[24], `"value":"v"`) {
+			t.Errorf("got the last item %s, want key k24 with value v", lines[24])
+		}
+		if want := `{"end":true}`; lines[25] != want {
+			t.Errorf("got the last line %s, want %s", lines[25], want)
 		}
 
 		f.mu.Lock()

@@ -115,10 +115,14 @@ func TestStalledBodyTimesOut(t *testing.T) {
 		for name, size := range map[string]int{"small": 100, "large": 1 << 20} {
 			began := time.Now()
 			r, body := n.sendRaw(t, fmt.Sprintf("PUT /v1/kv/%s HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\nstart", name, size))
-			if took := time.Since(began); r.StatusCode != 408 || !strings.Contains(body, "request-timeout") || took > 100*time.Millisecond {
-				t.Errorf("%s: got %d %s after %v, want 408 after 50ms", name, r.StatusCode, body, took)
+			if r.StatusCode != 408 || !strings.Contains(body, "request-timeout") {
+				t.Errorf("%s: got %d %s, want 408 request-timeout", name, r.StatusCode, body)
+			}
+			if took := time.Since(began); took > 100*time.Millisecond {
+				t.Errorf("%s: got the response after %v, want at most 100ms", name, took)
 			}
 		}
+
 		r, body := n.sendRaw(t, "PUT /v1/kv/chunked HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n5;"+strings.Repeat("x", 4093))
 		if r.StatusCode != 408 {
 			t.Errorf("chunked: got %d %s, want 408", r.StatusCode, body)

@@ -91,9 +91,15 @@ func TestVerbsOfNestedOperations(t *testing.T) {
 
 		r1 := n.as("write", "POST", "/v1/batch", `{"operations":[{"op":"put","key":"b","value":""},{"op":"put","key":"a/k","value":""}]}`,
 			"Content-Type", jsonHeader).want(t, 200, "")
-		if text := string(r1.body); !strings.Contains(text, `[{"status":403,"code":"permission-denied","detail":"token/`) ||
-			!strings.Contains(text, `{"status":200,"etag"`) || len(n.values["b"].value) > 0 {
-			t.Errorf("got %s, want that only the first operation is denied", text)
+		text := string(r1.body)
+		if !strings.Contains(text, `[{"status":403,"code":"permission-denied","detail":"token/`) {
+			t.Errorf("got %s, want that the first operation is denied", text)
+		}
+		if !strings.Contains(text, `{"status":200,"etag"`) {
+			t.Errorf("got %s, want that the second operation succeeds", text)
+		}
+		if stored, ok := n.values["b"]; ok {
+			t.Errorf("the denied key has the value %q, want none", stored.value)
 		}
 	})
 }
@@ -171,8 +177,15 @@ func TestWatchesEndWhenDenied(t *testing.T) {
 				n.change(test.change(n))
 				s.wantEnd(test.reason, 0.5, 10, cursor)
 				got := waiting().want(t, test.status, test.reason)
-				if took := time.Since(began); took > 2*time.Second || got.ProtoMajor != version || s.response.ProtoMajor != version {
-					t.Errorf("%s: the watches ended after %v over %s and %s, want at most 2s over HTTP/%d", name, took, s.response.Proto, got.Proto, version)
+
+				if took := time.Since(began); took > 2*time.Second {
+					t.Errorf("%s over HTTP/%d: the watches ended after %v, want at most 2s", name, version, took)
+				}
+				if got.ProtoMajor != version {
+					t.Errorf("%s: the GET used %s, want HTTP/%d", name, got.Proto, version)
+				}
+				if s.response.ProtoMajor != version {
+					t.Errorf("%s: the watch used %s, want HTTP/%d", name, s.response.Proto, version)
 				}
 			}
 		}

@@ -36,9 +36,11 @@ func TestMethodsOfEveryRoute(t *testing.T) {
 			if method == http.MethodGet && path != "/v1/watch" { // a watch has no end
 				get := n.do("GET", path, "")
 				head := n.do("HEAD", path, "")
-				if get.StatusCode != 200 || head.StatusCode != 200 || head.Header.Get("Content-Type") != get.Header.Get("Content-Type") {
-					t.Errorf("%s: got %d for GET and %d for HEAD with %v, want 200 with the same Content-Type",
-						path, get.StatusCode, head.StatusCode, head.Header)
+				if get.StatusCode != 200 || head.StatusCode != 200 {
+					t.Errorf("%s: got %d for GET and %d for HEAD, want 200", path, get.StatusCode, head.StatusCode)
+				}
+				if got, want := head.Header.Get("Content-Type"), get.Header.Get("Content-Type"); got != want {
+					t.Errorf("HEAD %s: got Content-Type %q, want %q as for GET", path, got, want)
 				}
 			}
 

@@ -119,11 +119,20 @@ func TestConcurrentStreams(t *testing.T) {
 				}
 
 				got := n.as(team, test.method, "/v1/kv/"+test.key, body)
+				what := fmt.Sprintf("%s %s as %s", test.method, test.key, team)
+				if got.ProtoMajor != 2 {
+					t.Errorf("%s: got %s, want HTTP/2", what, got.Proto)
+				}
+				if got.StatusCode != test.status {
+					t.Errorf("%s: got status %d, want %d", what, got.StatusCode, test.status)
+				}
+				if test.status == 200 && string(got.body) != value {
+					t.Errorf("%s: got value %.20q of %d bytes, want %.20q of %d",
+						what, got.body, len(got.body), value, len(value))
+				}
 				partitionOfKey := partition.Of([]byte(test.key), len(n.Map().Partitions)).String()
-				if got.ProtoMajor != 2 || got.StatusCode != test.status || (test.status == 200 && string(got.body) != value) ||
-					got.Header.Get("Holdfast-Partition") != partitionOfKey {
-					t.Errorf("%s %s as %s: got %s %s for %s, want %d for %s",
-						test.method, test.key, team, got.Proto, got.Status, got.Header.Get("Holdfast-Partition"), test.status, partitionOfKey)
+				if id := got.Header.Get("Holdfast-Partition"); id != partitionOfKey {
+					t.Errorf("%s: got Holdfast-Partition %q, want %q", what, id, partitionOfKey)
 				}
 			}
 		})
@@ -249,8 +258,11 @@ func TestPlainRequestToSecureNode(t *testing.T) {
 		}
 		defer resp.Body.Close()
 		body, _ := io.ReadAll(resp.Body)
-		if resp.StatusCode != 400 || !strings.Contains(string(body), "--certs-dir") || resp.Header.Get("Holdfast-Node") != "n4" {
+		if resp.StatusCode != 400 || !strings.Contains(string(body), "--certs-dir") {
 			t.Errorf("got %s %s, want 400 with --certs-dir", resp.Status, body)
+		}
+		if got := resp.Header.Get("Holdfast-Node"); got != "n4" {
+			t.Errorf("got Holdfast-Node %q, want n4", got)
 		}
 
 		plain := serve(t, newFakeBackend("n4"), Limits{})
@@ -279,8 +291,11 @@ func TestRevokedClient(t *testing.T) {
 
 		began := time.Now()
 		idle.SetReadDeadline(began.Add(10 * time.Second))
-		if _, err := idle.Read(make([]byte, 1)); err == nil || errors.Is(err, net.ErrClosed) || time.Since(began) > 2*time.Second {
-			t.Errorf("idle connection: got %v after %v, want it closed within 2s", err, time.Since(began))
+		if _, err := idle.Read(make([]byte, 1)); err == nil || errors.Is(err, net.ErrClosed) {
+			t.Errorf("idle connection: got %v, want it closed by the node", err)
+		}
+		if took := time.Since(began); took > 2*time.Second {
+			t.Errorf("idle connection: the read ended after %v, want at most 2s", took)
 		}
 
 		if resp, err := n.testNode.client.Get(n.url + "/v1/kv/a"); err == nil {
@@ -310,8 +325,11 @@ func TestStalledStreamsAreLimited(t *testing.T) {
 				defer response.Body.Close()
 				statuses[response.StatusCode]++
 			}
-			if statuses[200] != 19 || statuses[429] != 31 || n.isMemoryFree() != (size <= 4<<10) {
-				t.Errorf("values of %d bytes: got statuses %v, memory is free: %t; want 19 responses that wait", size, statuses, n.isMemoryFree())
+			if statuses[200] != 19 || statuses[429] != 31 {
+				t.Errorf("values of %d bytes: got statuses %v, want 19 times 200 and 31 times 429", size, statuses)
+			}
+			if got, want := n.isMemoryFree(), size <= 4<<10; got != want {
+				t.Errorf("values of %d bytes: memory is free: %t, want %t", size, got, want)
 			}
 
 			n.do("GET", "/v1/kv/a", "").want(t, 429, "too-many-connections")

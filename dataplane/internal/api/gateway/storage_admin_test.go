@@ -68,15 +68,27 @@ func TestStorageAdminRoutes(t *testing.T) {
 			running bool
 		}{{"GET", 0, false}, {"POST", 1, true}, {"GET", 1, false}} {
 			r := n.do(want.method, "/v1/compact", "").want(t, 200, "")
-			if err := json.Unmarshal(r.body, &c); err != nil || c.Number != want.number || c.Running != want.running {
-				t.Errorf("%s /v1/compact: got %s, %v, want number %d and running %v", want.method, r.body, err, want.number, want.running)
+			if err := json.Unmarshal(r.body, &c); err != nil {
+				t.Fatalf("%s /v1/compact: %v in %s", want.method, err, r.body)
+			}
+			if c.Number != want.number {
+				t.Errorf("%s /v1/compact: got number %d, want %d", want.method, c.Number, want.number)
+			}
+			if c.Running != want.running {
+				t.Errorf("%s /v1/compact: got running %t, want %t", want.method, c.Running, want.running)
 			}
 		}
 
 		var q quarantineResponse
 		r := n.do("GET", "/v1/quarantine", "").want(t, 200, "")
-		if err := json.Unmarshal(r.body, &q); err != nil || len(q.Files) != 2 || q.Bytes != 11 {
-			t.Errorf("GET /v1/quarantine: got %s, %v, want 2 files with 11 bytes", r.body, err)
+		if err := json.Unmarshal(r.body, &q); err != nil {
+			t.Fatalf("GET /v1/quarantine: %v in %s", err, r.body)
+		}
+		if len(q.Files) != 2 {
+			t.Errorf("GET /v1/quarantine: got %d files, want 2", len(q.Files))
+		}
+		if q.Bytes != 11 {
+			t.Errorf("GET /v1/quarantine: got %d bytes, want 11", q.Bytes)
 		}
 
 		r = n.do("POST", "/v1/quarantine/empty", "").want(t, 200, "")

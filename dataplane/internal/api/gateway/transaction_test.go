@@ -46,17 +46,39 @@ func TestTransactionOperation(t *testing.T) {
 			t.Errorf("got %s, want %s", text, want)
 		}
 
-		tx := got.Transaction
-		if got.Action != replica.Transact || got.Idempotency == nil || got.Request.IsZero() ||
-			len(tx.Checks) != 2 || tx.Checks[0].Condition != transaction.HasValue || tx.Checks[1].ETag.Sequence != 17 {
-			t.Errorf("got operation %+v with transaction %+v", got, tx)
+		if got.Action != replica.Transact {
+			t.Errorf("got action %v, want %v", got.Action, replica.Transact)
+		}
+		if got.Idempotency == nil {
+			t.Error("got no idempotency, want that of the Idempotency-Key")
+		}
+		if got.Request.IsZero() {
+			t.Error("got no request ID, want one")
 		}
 
-		p := tx.Then[0]
-		i := tx.Then[1]
-		touch := tx.Then[2]
-		if p.TTL != time.Minute || p.KeepTTL || !i.KeepTTL || i.Delta != math.MinInt64 || touch.KeepTTL || touch.TTL != 0 {
-			t.Errorf("got operations %+v", tx.Then)
+		tx := got.Transaction
+		if len(tx.Checks) != 2 {
+			t.Fatalf("got checks %+v, want 2", tx.Checks)
+		}
+		if c := tx.Checks[0].Condition; c != transaction.HasValue {
+			t.Errorf("first check: got condition %v, want %v", c, transaction.HasValue)
+		}
+		if sequence := tx.Checks[1].ETag.Sequence; sequence != 17 {
+			t.Errorf("second check: got sequence %d, want 17", sequence)
+		}
+
+		put, increment, touch := tx.Then[0], tx.Then[1], tx.Then[2]
+		if put.TTL != time.Minute || put.KeepTTL {
+			t.Errorf("put: got TTL %v and KeepTTL %t, want 1m and false", put.TTL, put.KeepTTL)
+		}
+		if !increment.KeepTTL {
+			t.Error("increment: got KeepTTL false, want true")
+		}
+		if increment.Delta != math.MinInt64 {
+			t.Errorf("increment: got delta %d, want %d", increment.Delta, int64(math.MinInt64))
+		}
+		if touch.TTL != 0 || touch.KeepTTL {
+			t.Errorf("touch: got TTL %v and KeepTTL %t, want 0 and false", touch.TTL, touch.KeepTTL)
 		}
 
 		if got.Partition != partition.OfString("{a}9", 8) {

@@ -22,9 +22,23 @@ import (
 func (s *testStream) wantEnd(reason string, minRetry, maxRetry float64, id string) {
 	s.t.Helper()
 	e := s.want("end").Events[0]
-	if e.Reason != reason || e.Detail == "" || e.RetryAfter < minRetry || e.RetryAfter > maxRetry || s.retry == "" || s.lastID != id {
-		s.t.Errorf("got %+v with retry %q and ID %q, want reason %s, %v to %v s and ID %q", e, s.retry, s.lastID, reason, minRetry, maxRetry, id)
+	if e.Reason != reason {
+		s.t.Errorf("end: got reason %q, want %q", e.Reason, reason)
 	}
+	if e.Detail == "" {
+		s.t.Error("end: got no detail, want one")
+	}
+	if e.RetryAfter < minRetry || e.RetryAfter > maxRetry {
+		s.t.Errorf("end: got a retry after %v s, want %v to %v s", e.RetryAfter, minRetry, maxRetry)
+	}
+
+	if s.retry == "" {
+		s.t.Error("the stream had no retry field, want one")
+	}
+	if s.lastID != id {
+		s.t.Errorf("got the last ID %q, want %q", s.lastID, id)
+	}
+
 	if rest, err := s.in.ReadString(0); rest != "" {
 		s.t.Errorf("after the end: got %q, %v, want nothing", rest, err)
 	}

@@ -149,10 +149,15 @@ func TestWatchStreams(t *testing.T) {
 		events := n.watch(t, "GET", "/v1/watch?prefix=a/&initial=true&values=true", "")
 		lines := n.watch(t, "POST", "/v1/watch", `{"key":"a/1"}`, "Content-Type", jsonHeader, "Accept", acceptLines)
 		for s, contentType := range map[*testStream]string{events: "text/event-stream", lines: acceptLines} {
-			h := s.response.Header
-			if h.Get("Content-Type") != contentType || h.Get("Cache-Control") != "no-store, no-transform" ||
-				h.Get("X-Accel-Buffering") != "no" || h.Get("Holdfast-Node") != "n2" {
-				t.Errorf("got header %v, want that of a stream of %s", h, contentType)
+			for name, want := range map[string]string{
+				"Content-Type":      contentType,
+				"Cache-Control":     "no-store, no-transform",
+				"X-Accel-Buffering": "no",
+				"Holdfast-Node":     "n2",
+			} {
+				if got := s.response.Header.Get(name); got != want {
+					t.Errorf("stream of %s: got %s %q, want %q", contentType, name, got, want)
+				}
 			}
 		}
 
@@ -366,7 +371,13 @@ func TestLongCursorIsNotSentAsID(t *testing.T) {
 	}
 
 	ids := regexp.MustCompile("(?m)^id: (.*)$").FindAllStringSubmatch(w.Body.String(), -1)
-	if len(ids) != 2 || len(ids[0][1]) < 256 || ids[1][1] != resyncPosition {
-		t.Errorf("got IDs %.100q, want a cursor, and %q for the longer one", ids, resyncPosition)
+	if len(ids) != 2 {
+		t.Fatalf("got IDs %.100q, want 2", ids)
+	}
+	if id := ids[0][1]; len(id) < 256 {
+		t.Errorf("256 partitions: got ID %q, want a cursor of at least 256 bytes", id)
+	}
+	if id := ids[1][1]; id != resyncPosition {
+		t.Errorf("16384 partitions: got ID %.100q, want %q", id, resyncPosition)
 	}
 }
