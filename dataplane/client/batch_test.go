@@ -38,9 +38,19 @@ func TestOnlyUnappliedOperationsAreRetried(t *testing.T) {
 				url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
 					body, err := io.ReadAll(r.Body)
 					n := int(requests.Add(1))
-					if err != nil || n > len(test.responses) || r.Header.Get("Idempotency-Key") != "" ||
-						(n == 2 && strings.Count(string(body), `"op"`) != strings.Count(test.responses[0], "503")) {
-						t.Errorf("request %d: got body %s with %v, %v", n, body, r.Header, err)
+
+					if err != nil {
+						t.Errorf("request %d: reading the body: %v", n, err)
+					}
+					if n > len(test.responses) {
+						t.Errorf("got request %d with body %s, want only %d", n, body, len(test.responses))
+					}
+					if key := r.Header.Get("Idempotency-Key"); key != "" {
+						t.Errorf("request %d: got Idempotency-Key %q, want none", n, key)
+					}
+					sent, unapplied := strings.Count(string(body), `"op"`), strings.Count(test.responses[0], "503")
+					if n == 2 && sent != unapplied {
+						t.Errorf("retry: got %d operations in %s, want %d", sent, body, unapplied)
 					}
 
 					if n > len(test.responses) || test.responses[n-1] == "" {

@@ -91,33 +91,78 @@ func TestRequestFormat(t *testing.T) {
 		c := newClient(t, url)
 
 		v, err := c.Get(t.Context(), "a/b c%", client.Stale(), client.Explain())
-		if err != nil || string(v.Data) != "the value" || v.ETag != `"0000002a-7"` ||
-			v.Info.Node != "n4" || v.Info.Route != "n4 > n2 (primary)" || v.Info.Attempts != 1 {
-			t.Fatalf("Get: got %+v, %v", v, err)
+		if err != nil {
+			t.Fatalf("Get: %v", err)
 		}
-		if saw.URL.EscapedPath() != "/v1/kv/a%2Fb%20c%25" || saw.URL.Query().Get("consistency") != "stale" || saw.Header.Get("Holdfast-Explain") != "1" {
-			t.Errorf("Get sent %s with %v", saw.URL, saw.Header)
+		if string(v.Data) != "the value" {
+			t.Errorf("Get: got data %q, want %q", v.Data, "the value")
+		}
+		if want := `"0000002a-7"`; v.ETag != want {
+			t.Errorf("Get: got ETag %s, want %s", v.ETag, want)
+		}
+		if v.Info.Node != "n4" {
+			t.Errorf("Get: got node %q, want n4", v.Info.Node)
+		}
+		if want := "n4 > n2 (primary)"; v.Info.Route != want {
+			t.Errorf("Get: got route %q, want %q", v.Info.Route, want)
+		}
+		if v.Info.Attempts != 1 {
+			t.Errorf("Get: got %d attempts, want 1", v.Info.Attempts)
+		}
+
+		if got, want := saw.URL.EscapedPath(), "/v1/kv/a%2Fb%20c%25"; got != want {
+			t.Errorf("Get sent path %s, want %s", got, want)
+		}
+		if got := saw.URL.Query().Get("consistency"); got != "stale" {
+			t.Errorf("Get sent consistency %q, want stale", got)
+		}
+		if got := saw.Header.Get("Holdfast-Explain"); got != "1" {
+			t.Errorf("Get sent Holdfast-Explain %q, want 1", got)
 		}
 		if wait, err := time.ParseDuration(saw.URL.Query().Get("timeout")); err != nil || wait > 2*time.Second || wait < time.Second {
 			t.Errorf("Get sent timeout %v (%v), want 1s to 2s", wait, err)
 		}
 
 		w, err := c.Put(t.Context(), "k", []byte("v"), client.IfMatch(`"1-1"`, `"1-2"`))
-		if err != nil || !w.Created || w.ETag != `"0000002a-7"` || body != "v" || saw.Header.Get("If-Match") != `"1-1", "1-2"` {
-			t.Errorf("Put with IfMatch: got %+v, %v; it sent body %q with %v", w, err, body, saw.Header)
+		if err != nil {
+			t.Fatalf("Put with IfMatch: %v", err)
+		}
+		if !w.Created {
+			t.Error("Put with IfMatch: got Created false, want true")
+		}
+		if want := `"0000002a-7"`; w.ETag != want {
+			t.Errorf("Put with IfMatch: got ETag %s, want %s", w.ETag, want)
+		}
+		if body != "v" {
+			t.Errorf("Put with IfMatch sent body %q, want %q", body, "v")
+		}
+		if got, want := saw.Header.Get("If-Match"), `"1-1", "1-2"`; got != want {
+			t.Errorf("Put with IfMatch sent If-Match %s, want %s", got, want)
 		}
 
-		if _, err = c.Put(t.Context(), "k", nil, client.IfAbsent()); err != nil ||
-			saw.Header.Get("Content-Length") != "0" || saw.Header.Get("If-None-Match") != "*" {
-			t.Errorf("Put of an empty value with IfAbsent: got %v; it sent %v", err, saw.Header)
+		if _, err := c.Put(t.Context(), "k", nil, client.IfAbsent()); err != nil {
+			t.Fatalf("Put of an empty value with IfAbsent: %v", err)
+		}
+		if got := saw.Header.Get("Content-Length"); got != "0" {
+			t.Errorf("Put of an empty value sent Content-Length %q, want 0", got)
+		}
+		if got := saw.Header.Get("If-None-Match"); got != "*" {
+			t.Errorf("Put with IfAbsent sent If-None-Match %q, want *", got)
 		}
 
 		if _, err = c.Put(t.Context(), "k", []byte("v"), client.TTL(90*time.Second)); err != nil || saw.URL.Query().Get("ttl") != "1m30s" {
 			t.Errorf("Put with TTL: got %v; it sent %s", err, saw.URL)
 		}
 
-		if d, err := c.Delete(t.Context(), "k", client.IfExists()); err != nil || !d.Existed || saw.Header.Get("If-Match") != "*" {
-			t.Errorf("Delete with IfExists: got %+v, %v; it sent %v", d, err, saw.Header)
+		d, err := c.Delete(t.Context(), "k", client.IfExists())
+		if err != nil {
+			t.Fatalf("Delete with IfExists: %v", err)
+		}
+		if !d.Existed {
+			t.Error("Delete with IfExists: got Existed false, want true")
+		}
+		if got := saw.Header.Get("If-Match"); got != "*" {
+			t.Errorf("Delete with IfExists sent If-Match %q, want *", got)
 		}
 	})
 }

@@ -33,18 +33,43 @@ func TestClusterReads(t *testing.T) {
 		})
 		c := newClient(t, down, url)
 
-		if p, err := c.Partitions(t.Context()); err != nil || p.Version != 7 || p.Partitions[0].Primary != "n1" {
-			t.Errorf("Partitions: got %+v, %v", p, err)
+		all, err := c.Partitions(t.Context())
+		if err != nil {
+			t.Fatalf("Partitions: %v", err)
 		}
-		if p, err := c.Partition(t.Context(), 3); err != nil || p.Epoch != 4 || p.Learners[0] != "n3" {
-			t.Errorf("Partition: got %+v, %v", p, err)
+		if all.Version != 7 {
+			t.Errorf("Partitions: got version %d, want 7", all.Version)
 		}
+		if got := all.Partitions[0].Primary; got != "n1" {
+			t.Errorf("Partitions: got primary %q, want n1", got)
+		}
+
+		p, err := c.Partition(t.Context(), 3)
+		if err != nil {
+			t.Fatalf("Partition: %v", err)
+		}
+		if p.Epoch != 4 {
+			t.Errorf("Partition: got epoch %d, want 4", p.Epoch)
+		}
+		if p.Learners[0] != "n3" {
+			t.Errorf("Partition: got learners %v, want n3", p.Learners)
+		}
+
 		if n, err := c.Nodes(t.Context()); err != nil || n.Nodes[0].Store != 0xab {
 			t.Errorf("Nodes: got %+v, %v", n, err)
 		}
-		if k, err := c.Cluster(t.Context()); err != nil || k.Leader != "c2" || k.Settings.Partitions != 8 {
-			t.Errorf("Cluster: got %+v, %v", k, err)
+
+		cluster, err := c.Cluster(t.Context())
+		if err != nil {
+			t.Fatalf("Cluster: %v", err)
 		}
+		if cluster.Leader != "c2" {
+			t.Errorf("Cluster: got leader %q, want c2", cluster.Leader)
+		}
+		if cluster.Settings.Partitions != 8 {
+			t.Errorf("Cluster: got %d partitions, want 8", cluster.Settings.Partitions)
+		}
+
 		if l, err := c.Locate(t.Context(), "a/{b}"); err != nil || l.Partition != 5 {
 			t.Errorf("Locate: got %+v, %v", l, err)
 		}
@@ -71,11 +96,31 @@ func TestParseRoute(t *testing.T) {
 		"n2 (primary)":               {ReceivedBy: "n2", ServedBy: "n2", Role: "primary"},
 	} {
 		got, ok := client.ResponseInfo{Route: text}.ParseRoute()
-		if !ok || got.ReceivedBy != want.ReceivedBy || got.ServedBy != want.ServedBy || got.Role != want.Role || !slices.Equal(got.StoredBy, want.StoredBy) {
-			t.Errorf("%q: got %+v, want %+v", text, got, want)
+		if !ok {
+			t.Errorf("%q: got ok false, want true", text)
+		}
+		if got.ReceivedBy != want.ReceivedBy {
+			t.Errorf("%q: got ReceivedBy %q, want %q", text, got.ReceivedBy, want.ReceivedBy)
+		}
+		if got.ServedBy != want.ServedBy {
+			t.Errorf("%q: got ServedBy %q, want %q", text, got.ServedBy, want.ServedBy)
+		}
+		if got.Role != want.Role {
+			t.Errorf("%q: got Role %q, want %q", text, got.Role, want.Role)
+		}
+		if !slices.Equal(got.StoredBy, want.StoredBy) {
+			t.Errorf("%q: got StoredBy %q, want %q", text, got.StoredBy, want.StoredBy)
 		}
 	}
-	if r, ok := (client.ResponseInfo{Node: "n1"}).ParseRoute(); ok || r.ReceivedBy != "n1" || r.ServedBy != "" {
-		t.Errorf("without a route: got %+v, %v, want only ReceivedBy", r, ok)
+
+	r, ok := client.ResponseInfo{Node: "n1"}.ParseRoute()
+	if ok {
+		t.Error("without a route: got ok true, want false")
+	}
+	if r.ReceivedBy != "n1" {
+		t.Errorf("without a route: got ReceivedBy %q, want n1", r.ReceivedBy)
+	}
+	if r.ServedBy != "" {
+		t.Errorf("without a route: got ServedBy %q, want none", r.ServedBy)
 	}
 }

@@ -60,8 +60,12 @@ func TestContextErrorIsReported(t *testing.T) {
 							timer := time.AfterFunc(100*time.Millisecond, func() { cancel(cause) })
 							defer timer.Stop()
 							_, err := o.do(ctx, c)
-							if !errors.Is(err, context.Canceled) || !errors.Is(err, cause) || errors.Is(err, context.DeadlineExceeded) {
+							if !errors.Is(err, context.Canceled) || !errors.Is(err, cause) {
 								t.Errorf("%s at %d servers, cancelled: got %v, want %v and its cause", operation, len(servers), err, context.Canceled)
+							}
+							if errors.Is(err, context.DeadlineExceeded) {
+								t.Errorf("%s at %d servers, cancelled: got %v, want no exceeded deadline",
+									operation, len(servers), err)
 							}
 							if took := time.Since(start); took != 100*time.Millisecond {
 								t.Errorf("%s at %d servers: ended %v after the start, want 100ms", operation, len(servers), took)
@@ -87,8 +91,14 @@ func TestServerErrorIsNotContextError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		url, _ := serve(t, problem(413, "value-too-large"))
 		_, err := newClient(t, url).Put(t.Context(), "k", nil)
-		if err == nil || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "given up") {
+		if err == nil {
+			t.Fatal("got no error, want one")
+		}
+		if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v, want an error without a context's error", err)
+		}
+		if strings.Contains(err.Error(), "given up") {
+			t.Errorf("got %v, want an error without %q", err, "given up")
 		}
 	})
 }

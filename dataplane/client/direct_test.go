@@ -198,8 +198,14 @@ func TestDirectRoutingSkipsDeadNode(t *testing.T) {
 		c := m.client(t, "n3")
 		for range 3 {
 			w, err := c.Put(t.Context(), "k", nil)
-			if err != nil || w.Info.Node != "n3" || w.Info.Attempts > 2 {
-				t.Fatalf("got %+v, %v, want node n3 after at most 2 attempts", w, err)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if w.Info.Node != "n3" {
+				t.Fatalf("got node %q, want n3", w.Info.Node)
+			}
+			if w.Info.Attempts > 2 {
+				t.Fatalf("got %d attempts, want at most 2", w.Info.Attempts)
 			}
 		}
 	})

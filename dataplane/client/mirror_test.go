@@ -70,8 +70,11 @@ func TestMirrorShowsWholeTransactions(t *testing.T) {
 				views++
 				a, okA := v.Get("{pair}a")
 				b, okB := v.Get("{pair}b")
-				if !okA || !okB || string(a.Value) != string(b.Value) {
-					t.Fatalf("seed %d: a transaction set %s and %s to the same value, want that both are visible", seed, a.Value, b.Value)
+				if !okA || !okB {
+					t.Fatalf("seed %d: the view has {pair}a: %t, and {pair}b: %t, want both", seed, okA, okB)
+				}
+				if string(a.Value) != string(b.Value) {
+					t.Fatalf("seed %d: got %s and %s, want the same value from one transaction", seed, a.Value, b.Value)
 				}
 			}
 			<-done
@@ -133,8 +136,15 @@ func TestMirrorDuringResync(t *testing.T) {
 				for item := range m.View().List("") {
 					got = append(got, item.Key+"="+string(item.Value))
 				}
-				if strings.Join(got, " ") != step.want || m.Age() != step.age || m.View().Len() != len(got) {
-					t.Errorf("after %s: got %q with age %v, want %q with age %v", step.events, got, m.Age(), step.want, step.age)
+
+				if strings.Join(got, " ") != step.want {
+					t.Errorf("after %s: got %q, want %q", step.events, got, step.want)
+				}
+				if age := m.Age(); age != step.age {
+					t.Errorf("after %s: got age %v, want %v", step.events, age, step.age)
+				}
+				if n := m.View().Len(); n != len(got) {
+					t.Errorf("after %s: got Len %d, want %d", step.events, n, len(got))
 				}
 				if a, ok := m.View().Get("a"); ok && strings.Contains(step.events, "refreshed") && a.ExpiresIn != 20*time.Second {
 					t.Errorf("got a value that expires in %v, want 20s", a.ExpiresIn)

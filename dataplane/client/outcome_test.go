@@ -189,9 +189,16 @@ func checkNotTrusted(t *testing.T, url, name string) {
 
 	node, asked := serve(t, succeed)
 	v, err := newClient(t, url, node).Get(t.Context(), "k")
-	if err != nil || v.Info.Node != "n1" || asked.Load() != 1 {
-		t.Errorf("Get after %q, then a node: got %+v, %v, want the node's value", name, v, err)
+	if err != nil {
+		t.Fatalf("Get after %q, then a node: %v", name, err)
 	}
+	if v.Info.Node != "n1" {
+		t.Errorf("Get after %q, then a node: got node %q, want n1", name, v.Info.Node)
+	}
+	if n := asked.Load(); n != 1 {
+		t.Errorf("Get after %q, then a node: the node got %d requests, want 1", name, n)
+	}
+
 	if w, err := newClient(t, url, node).Put(t.Context(), "k", nil); err != nil || w.Info.Attempts != 2 {
 		t.Errorf("Put after %q, then a node: got %+v, %v, want a success at the second attempt", name, w, err)
 	}
@@ -211,8 +218,14 @@ func TestDirectRoutingTrustsOnlyNodes(t *testing.T) {
 		c := m.client(t, "n3")
 
 		w, err := c.Put(t.Context(), "k", nil)
-		if err != nil || w.Info.Node != "n3" || w.Info.Attempts != 2 {
-			t.Errorf("Put: got %+v, %v, want node n3 at the second attempt", w, err)
+		if err != nil {
+			t.Fatalf("Put: %v", err)
+		}
+		if w.Info.Node != "n3" {
+			t.Errorf("Put: got node %q, want n3", w.Info.Node)
+		}
+		if w.Info.Attempts != 2 {
+			t.Errorf("Put: got %d attempts, want 2", w.Info.Attempts)
 		}
 
 		v, err := c.Get(t.Context(), "k")
@@ -354,8 +367,13 @@ func TestHeaderArgumentsAreValidated(t *testing.T) {
 		for name, option := range map[string]client.Option{"key": client.IdempotencyKey("a\nb"), "ETag": client.IfMatch("\"a\x00\"")} {
 			start := time.Now()
 			_, err := c.Put(t.Context(), "k", nil, option)
-			if !errors.Is(err, client.ErrNotApplied) || !strings.Contains(err.Error(), "control character") || time.Since(start) > time.Second {
-				t.Errorf("%s with a control character: got %v after %v, want %v at once", name, err, time.Since(start), client.ErrNotApplied)
+			if !errors.Is(err, client.ErrNotApplied) {
+				t.Errorf("%s with a control character: got %v, want %v", name, err, client.ErrNotApplied)
+			} else if !strings.Contains(err.Error(), "control character") {
+				t.Errorf("%s with a control character: got %q, want that reason in it", name, err)
+			}
+			if took := time.Since(start); took > time.Second {
+				t.Errorf("%s with a control character: ended after %v, want at most 1s", name, took)
 			}
 		}
 		if n := asked.Load(); n != before {

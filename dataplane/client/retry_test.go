@@ -57,9 +57,16 @@ func TestUnreachableServerIsSkipped(t *testing.T) {
 		url, asked := serve(t, succeed)
 		c := newClient(t, memnet.FreeHTTPAddr(), url)
 		w, err := c.Put(t.Context(), "k", []byte("v"))
-		if err != nil || w.Info.Attempts != 2 || asked.Load() != 1 {
-			t.Errorf("got %+v, %v, want a success at the second server", w, err)
+		if err != nil {
+			t.Fatal(err)
 		}
+		if w.Info.Attempts != 2 {
+			t.Errorf("got %d attempts, want 2", w.Info.Attempts)
+		}
+		if n := asked.Load(); n != 1 {
+			t.Errorf("the second server got %d requests, want 1", n)
+		}
+
 		alone := newClient(t, memnet.FreeHTTPAddr())
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
@@ -144,16 +151,28 @@ func TestRetryAfterIsHonoured(t *testing.T) {
 			})
 
 			w, err := newClient(t, url).Put(t.Context(), "k", nil)
-			if err != nil || w.Info.Attempts != 2 || w.Info.Duration < time.Second {
-				t.Errorf("%d: got %+v, %v, want a success at the second attempt after 1s", status, w, err)
+			if err != nil {
+				t.Fatalf("%d: %v", status, err)
+			}
+			if w.Info.Attempts != 2 {
+				t.Errorf("%d: got %d attempts, want 2", status, w.Info.Attempts)
+			}
+			if w.Info.Duration < time.Second {
+				t.Errorf("%d: got a success after %v, want at least 1s", status, w.Info.Duration)
 			}
 
 			requests.Store(0)
 			ctx, cancel := context.WithTimeout(t.Context(), 900*time.Millisecond)
 			defer cancel()
+			_, err = newClient(t, url).Put(ctx, "k", nil)
 			var e *client.Error
-			if _, err := newClient(t, url).Put(ctx, "k", nil); !errors.As(err, &e) || e.Status != status ||
-				e.RetryAfter != time.Second || !errors.Is(err, client.ErrNotApplied) {
+			if !errors.As(err, &e) || e.Status != status {
+				t.Fatalf("%d with a shorter deadline: got %v, want an error with that status", status, err)
+			}
+			if e.RetryAfter != time.Second {
+				t.Errorf("%d with a shorter deadline: got RetryAfter %v, want 1s", status, e.RetryAfter)
+			}
+			if !errors.Is(err, client.ErrNotApplied) {
 				t.Errorf("%d with a shorter deadline: got %v, want %v", status, err, client.ErrNotApplied)
 			}
 		}
@@ -218,10 +237,15 @@ func TestNoWriteRetryNearDeadline(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 600*time.Millisecond)
 		_, err := newClient(t, url).Put(ctx, "k", []byte("v"))
 		cancel()
-		n := requests.Load()
+		if n := requests.Load(); n != 1 {
+			t.Errorf("got %d attempts, want 1", n)
+		}
+		if !errors.Is(err, client.ErrNotApplied) {
+			t.Errorf("got %v, want %v", err, client.ErrNotApplied)
+		}
 		var e *client.Error
-		if !errors.Is(err, client.ErrNotApplied) || !errors.As(err, &e) || e.Status != 503 || n != 1 {
-			t.Errorf("got %v after %d attempts, want %v with status 503 after one", err, n, client.ErrNotApplied)
+		if !errors.As(err, &e) || e.Status != 503 {
+			t.Errorf("got %v, want an error with status 503", err)
 		}
 	})
 }
@@ -293,10 +317,22 @@ func TestErrorsHaveReasonAndRetryability(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			url, _ := serve(t, problem(test.status, test.code))
 			v, err := newClient(t, url).Get(t.Context(), "k")
+			if v != nil {
+				t.Errorf("%d %s: got %+v, want no value", test.status, test.code, v)
+			}
+			if !errors.Is(err, test.reason) {
+				t.Errorf("%d %s: got %v, want %v", test.status, test.code, err, test.reason)
+			}
+
 			var e *client.Error
-			if v != nil || !errors.Is(err, test.reason) || !errors.As(err, &e) ||
-				e.Retryable() != test.retryable || (test.retryable && errors.Is(err, client.ErrInvalid)) {
-				t.Errorf("%d: got %v, %v, want no value, %v, and retryable %t", test.status, v, err, test.reason, test.retryable)
+			if !errors.As(err, &e) {
+				t.Fatalf("%d %s: got %v, want a *client.Error", test.status, test.code, err)
+			}
+			if e.Retryable() != test.retryable {
+				t.Errorf("%d %s: got retryable %t, want %t", test.status, test.code, e.Retryable(), test.retryable)
+			}
+			if test.retryable && errors.Is(err, client.ErrInvalid) {
+				t.Errorf("%d %s: got %v, want an error that is not ErrInvalid", test.status, test.code, err)
 			}
 		})
 	}

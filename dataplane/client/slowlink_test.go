@@ -137,13 +137,29 @@ func TestSlowTransferIsNotAStall(t *testing.T) {
 			value := bytes.Repeat([]byte("holdfast"), mebibyte) // the transfer takes 8 s of the default timeout of 10 s
 
 			w, err := c.Put(t.Context(), "k", value)
-			if err != nil || w.Info.Attempts != 1 || w.Info.Duration < 8*time.Second {
-				t.Fatalf("Put with %d servers: got %+v, %v, want a success at the first attempt after 8s", servers, w, err)
+			if err != nil {
+				t.Fatalf("Put with %d servers: %v", servers, err)
+			}
+			if w.Info.Attempts != 1 {
+				t.Errorf("Put with %d servers: got %d attempts, want 1", servers, w.Info.Attempts)
+			}
+			if w.Info.Duration < 8*time.Second {
+				t.Errorf("Put with %d servers: took %v, want at least 8s", servers, w.Info.Duration)
 			}
 
 			v, err := c.Get(t.Context(), "k")
-			if err != nil || v.Info.Attempts != 1 || v.Info.Duration < 8*time.Second || !bytes.Equal(v.Data, value) {
-				t.Fatalf("Get with %d servers: got %v, want the value at the first attempt after 8s", servers, err)
+			if err != nil {
+				t.Fatalf("Get with %d servers: %v", servers, err)
+			}
+			if v.Info.Attempts != 1 {
+				t.Errorf("Get with %d servers: got %d attempts, want 1", servers, v.Info.Attempts)
+			}
+			if v.Info.Duration < 8*time.Second {
+				t.Errorf("Get with %d servers: took %v, want at least 8s", servers, v.Info.Duration)
+			}
+			if !bytes.Equal(v.Data, value) {
+				t.Errorf("Get with %d servers: got another value of %d bytes, want the %d written ones",
+					servers, len(v.Data), len(value))
 			}
 		})
 	}
@@ -184,8 +200,14 @@ func TestStalledServerIsReplaced(t *testing.T) {
 			}})
 
 			w, err := c.Put(t.Context(), "k", make([]byte, test.size))
-			if err != nil || w.Info.Attempts != 2 || len(k.value) != test.size {
-				t.Fatalf("stalled %s: got %+v, %v, want a success at the second attempt", name, w, err)
+			if err != nil {
+				t.Fatalf("stalled %s: %v", name, err)
+			}
+			if w.Info.Attempts != 2 {
+				t.Fatalf("stalled %s: got %d attempts, want 2", name, w.Info.Attempts)
+			}
+			if len(k.value) != test.size {
+				t.Errorf("stalled %s: the second server stored %d bytes, want %d", name, len(k.value), test.size)
 			}
 			if want := test.transfer + attemptTimeout; replacedAfter < want-attemptTimeout/8 || replacedAfter > want+attemptTimeout/2 {
 				t.Errorf("stalled %s: replaced after %v, want %v", name, replacedAfter, want)
@@ -214,8 +236,15 @@ func TestStalledServerIsRetried(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		w, err := c.Put(ctx, "k", nil)
-		if err != nil || w.Info.Attempts != 2 || w.Info.Duration < maxServerTimeout || w.Info.Duration > maxServerTimeout+2*serverTimeoutMargin {
-			t.Errorf("got %+v, %v, want a success at the second attempt after %v", w, err, maxServerTimeout+serverTimeoutMargin)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if w.Info.Attempts != 2 {
+			t.Errorf("got %d attempts, want 2", w.Info.Attempts)
+		}
+		longest := maxServerTimeout + 2*serverTimeoutMargin
+		if took := w.Info.Duration; took < maxServerTimeout || took > longest {
+			t.Errorf("got a success after %v, want %v to %v", took, maxServerTimeout, longest)
 		}
 	})
 }
@@ -230,8 +259,11 @@ func TestStallIsNotContextError(t *testing.T) {
 			io.WriteString(w, `{"code":"precondition-failed"}`)
 		}}
 		_, err := newLinkedClient(t, silent, rejecting).Put(t.Context(), "k", nil, IfAbsent())
-		if !errors.Is(err, ErrOutcomeUnknown) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v, want %v without a context's error", err, ErrOutcomeUnknown)
+		if !errors.Is(err, ErrOutcomeUnknown) {
+			t.Errorf("got %v, want %v", err, ErrOutcomeUnknown)
+		}
+		if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, want an error without a context's error", err)
 		}
 	})
 }
@@ -345,8 +377,14 @@ func TestUnsentWriteIsRetriedUntilDeadline(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		w, err := c.Put(ctx, "k", []byte("v"))
-		if err != nil || w.Info.Duration < 20*time.Minute || string(k.value) != "v" {
-			t.Errorf("got %+v, %v, want a success after 20m", w, err)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if w.Info.Duration < 20*time.Minute {
+			t.Errorf("got a success after %v, want at least 20m", w.Info.Duration)
+		}
+		if string(k.value) != "v" {
+			t.Errorf("the server stored %q, want %q", k.value, "v")
 		}
 	})
 }

@@ -114,10 +114,16 @@ func TestRejectedTokenIsReadAgain(t *testing.T) {
 		}
 		defer c.Close()
 
+		_, err = c.Put(t.Context(), "k", []byte("v"))
 		var rejected *client.Error
-		if _, err := c.Put(t.Context(), "k", []byte("v")); !errors.As(err, &rejected) ||
-			rejected.Code != "unauthenticated" || !errors.Is(err, client.ErrNotApplied) || requests.Load() != 1 {
-			t.Errorf("with the old token: got %v after %d requests, want unauthenticated after 1", err, requests.Load())
+		if !errors.As(err, &rejected) || rejected.Code != "unauthenticated" {
+			t.Errorf("with the old token: got %v, want code unauthenticated", err)
+		}
+		if !errors.Is(err, client.ErrNotApplied) {
+			t.Errorf("with the old token: got %v, want %v", err, client.ErrNotApplied)
+		}
+		if n := requests.Load(); n != 1 {
+			t.Errorf("with the old token: got %d requests, want 1", n)
 		}
 
 		writeToken(t, path, "new")

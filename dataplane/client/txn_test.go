@@ -38,8 +38,15 @@ func TestTxnIsAppliedOnce(t *testing.T) {
 		}
 
 		transport.lose.Store(1)
-		if r, err := txn.Do(t.Context()); err != nil || r.Results[0].Sum != 1 || r.Info.Attempts != 2 {
-			t.Errorf("retried: got %+v, %v, want the first sum at the second attempt", r, err)
+		retried, err := txn.Do(t.Context())
+		if err != nil {
+			t.Fatalf("retried: %v", err)
+		}
+		if sum := retried.Results[0].Sum; sum != 1 {
+			t.Errorf("retried: got sum %d, want 1", sum)
+		}
+		if retried.Info.Attempts != 2 {
+			t.Errorf("retried: got %d attempts, want 2", retried.Info.Attempts)
 		}
 
 		if r, err := txn.Do(t.Context()); !errors.Is(err, client.ErrNotApplied) {

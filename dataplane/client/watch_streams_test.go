@@ -233,7 +233,13 @@ func TestWatchRequest(t *testing.T) {
 
 			var got, want any
 			sent := <-requests
-			if json.Unmarshal([]byte(sent), &got) != nil || json.Unmarshal([]byte(test.want), &want) != nil || !reflect.DeepEqual(got, want) {
+			if err := json.Unmarshal([]byte(sent), &got); err != nil {
+				t.Fatalf("got %s, want %s: %v", sent, test.want, err)
+			}
+			if err := json.Unmarshal([]byte(test.want), &want); err != nil {
+				t.Fatal(err)
+			}
+			if !reflect.DeepEqual(got, want) {
 				t.Errorf("got %s, want %s", sent, test.want)
 			}
 		}
@@ -279,10 +285,20 @@ func TestWatchErrors(t *testing.T) {
 					last = err
 				}
 
+				if !errors.Is(last, client.ErrUnavailable) {
+					t.Errorf("got %v, want %v", last, client.ErrUnavailable)
+				}
 				var e *client.Error
-				if !errors.Is(last, client.ErrUnavailable) || !errors.As(last, &e) || e.Key != "a/" || !strings.Contains(last.Error(), test.text) {
+				if !errors.As(last, &e) {
+					t.Fatalf("got %v, want a *client.Error", last)
+				}
+				if e.Key != "a/" {
+					t.Errorf("got key %q in the error, want %q", e.Key, "a/")
+				}
+				if !strings.Contains(last.Error(), test.text) {
 					t.Errorf("got %v, want an error with %q", last, test.text)
 				}
+
 				if took := time.Since(startedAt); took < test.min || took > client.DefaultTimeout {
 					t.Errorf("the watch ended after %v, want %v to %v", took, test.min, client.DefaultTimeout)
 				}

@@ -86,9 +86,14 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 			<-time.After(status.TrafficStep)
 			for _, addr := range servers {
 				got := getJSON[status.Traffic](t, addr, "/v1/traffic")
-				if requestsIn(got.Reads) != reads || requestsIn(got.Writes) != writes || !slices.Equal(got.MissingNodes, missing) {
-					t.Errorf("%s: got %d reads and %d writes without %v, want %d and %d without %v",
-						addr, requestsIn(got.Reads), requestsIn(got.Writes), got.MissingNodes, reads, writes, missing)
+				if n := requestsIn(got.Reads); n != reads {
+					t.Errorf("%s: got %d reads, want %d", addr, n, reads)
+				}
+				if n := requestsIn(got.Writes); n != writes {
+					t.Errorf("%s: got %d writes, want %d", addr, n, writes)
+				}
+				if !slices.Equal(got.MissingNodes, missing) {
+					t.Errorf("%s: got missing nodes %v, want %v", addr, got.MissingNodes, missing)
 				}
 			}
 		}
@@ -97,16 +102,23 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 		for _, addr := range servers {
 			load := getJSON[status.Load](t, addr, "/v1/load")
 			hot := getJSON[status.HotKeys](t, addr, "/v1/hot-keys")
-			if *load.Keys[home] != 1 || *load.Bytes[home] != 4 || *load.Keys[1-home] != 0 || load.Requests[1-home] != 0 {
-				t.Errorf("%s: got %+v, want one key of 4 bytes in %v", addr, load, home)
+			if keys, size := *load.Keys[home], *load.Bytes[home]; keys != 1 || size != 4 {
+				t.Errorf("%s: got %d keys of %d bytes in %v, want 1 of 4 bytes", addr, keys, size, home)
+			}
+			if keys, rate := *load.Keys[1-home], load.Requests[1-home]; keys != 0 || rate != 0 {
+				t.Errorf("%s: got %d keys and %v requests a second in %v, want none", addr, keys, rate, 1-home)
 			}
 
 			want := []status.HotKey{{Key: "a", Partition: home, Requests: load.Requests[home], Traffic: load.Traffic[home], ReadShare: 0.5}}
+			if !reflect.DeepEqual(hot.Keys, want) {
+				t.Errorf("%s: got hot keys %+v, want %+v", addr, hot.Keys, want)
+			}
+
 			// Each node divides by the time since its own start: at least one step, and at most the window. Rates are rounded.
 			lowest := 20/time.Duration(hot.Window).Seconds() - 0.001
 			highest := 20 / status.TrafficStep.Seconds()
-			if !reflect.DeepEqual(hot.Keys, want) || hot.Requests < lowest || hot.Requests > highest {
-				t.Errorf("%s: got %+v, want %+v from 20 requests", addr, hot, want)
+			if hot.Requests < lowest || hot.Requests > highest {
+				t.Errorf("%s: got %v requests a second, want %v to %v", addr, hot.Requests, lowest, highest)
 			}
 		}
 

@@ -34,20 +34,47 @@ func TestBatch(t *testing.T) {
 		client.GetOp(prefix + "none3"),
 	})
 	var failed *client.BatchError
-	if !errors.As(err, &failed) || !slices.Equal(failed.Failed, []int{2, 3}) || failed.Operations != 6 {
-		t.Fatalf("got error %v, want one for operations 2 and 3", err)
+	if !errors.As(err, &failed) {
+		t.Fatalf("got error %v, want a BatchError", err)
+	}
+	if want := []int{2, 3}; !slices.Equal(failed.Failed, want) {
+		t.Fatalf("got failed operations %v (%v), want %v", failed.Failed, err, want)
+	}
+	if failed.Operations != 6 {
+		t.Fatalf("got %d operations in the error, want 6", failed.Operations)
 	}
 
-	if !errors.Is(err, client.ErrPreconditionFailed) || !errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrOutcomeUnknown) {
-		t.Errorf("got error %v, want it to wrap those of both operations", err)
+	for _, want := range []error{client.ErrPreconditionFailed, client.ErrNotFound} {
+		if !errors.Is(err, want) {
+			t.Errorf("got error %v, want it to wrap %v", err, want)
+		}
 	}
+	if errors.Is(err, client.ErrOutcomeUnknown) {
+		t.Errorf("got error %v, want a known outcome", err)
+	}
+
 	var first *client.Error
-	if r := results[2]; !errors.As(r.Err, &first) || first.Key != prefix+"old" || first.ETag != old.ETag || first.Status != 412 {
-		t.Errorf("put with a failed condition: got %+v, want an error with the ETag %s", r, old.ETag)
+	if !errors.As(results[2].Err, &first) {
+		t.Fatalf("put with a failed condition: got %v, want a *client.Error", results[2].Err)
+	}
+	if first.Key != prefix+"old" {
+		t.Errorf("put with a failed condition: got key %q, want %q", first.Key, prefix+"old")
+	}
+	if first.ETag != old.ETag {
+		t.Errorf("put with a failed condition: got ETag %s, want %s", first.ETag, old.ETag)
+	}
+	if first.Status != 412 {
+		t.Errorf("put with a failed condition: got status %d, want 412", first.Status)
 	}
 
-	if r := results[0]; r.Err != nil || r.Existed || r.ETag == "" {
-		t.Errorf("put: got %+v, want a created value", r)
+	if err := results[0].Err; err != nil {
+		t.Errorf("put: %v", err)
+	}
+	if results[0].Existed {
+		t.Error("put: got Existed true, want false")
+	}
+	if results[0].ETag == "" {
+		t.Error("put: got no ETag, want one")
 	}
 	if !errors.Is(results[5].Err, client.ErrNotFound) || results[4].Err != nil {
 		t.Errorf("got results %+v, want not found for the get and success for the delete", results[4:])
@@ -62,13 +89,31 @@ func TestBatch(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if v := read[0].Value; string(v.Data) != string(all) || v.ContentType != "text/x" ||
-		v.ExpiresIn <= 0 || v.ExpiresIn > time.Hour || v.ETag != results[0].ETag {
-		t.Errorf("got value %+v, want the written one", v)
+	v := read[0].Value
+	if string(v.Data) != string(all) {
+		t.Errorf("get: got data %q, want %q", v.Data, all)
 	}
-	if v := read[1].Value; v == nil || len(v.Data) != 0 || v.ContentType != "application/octet-stream" {
-		t.Errorf("got value %+v, want an empty one", v)
+	if v.ContentType != "text/x" {
+		t.Errorf("get: got content type %q, want text/x", v.ContentType)
 	}
+	if v.ExpiresIn <= 0 || v.ExpiresIn > time.Hour {
+		t.Errorf("get: got an expiry in %v, want one within an hour", v.ExpiresIn)
+	}
+	if v.ETag != results[0].ETag {
+		t.Errorf("get: got ETag %s, want %s", v.ETag, results[0].ETag)
+	}
+
+	empty := read[1].Value
+	if empty == nil {
+		t.Fatalf("get of an empty value: got no value and %v, want a value", read[1].Err)
+	}
+	if len(empty.Data) != 0 {
+		t.Errorf("get of an empty value: got data %q, want none", empty.Data)
+	}
+	if want := "application/octet-stream"; empty.ContentType != want {
+		t.Errorf("get of an empty value: got content type %q, want %s", empty.ContentType, want)
+	}
+
 	if !errors.Is(read[2].Err, client.ErrNotModified) || read[2].Value != nil {
 		t.Errorf("got %+v for an unchanged value, want %v", read[2], client.ErrNotModified)
 	}
@@ -82,9 +127,16 @@ func TestInvalidBatchIsRejected(t *testing.T) {
 		"bad-operation": {client.PutOp("batch/x", nil), client.PutOp("", nil)},
 		"bad-body":      {client.PutOp("batch/x", nil), client.PutOp("batch/y", nil, client.IdempotencyKey("a batch has none"))},
 	} {
+		results, err := c.Batch(t.Context(), operations)
+		if results != nil {
+			t.Errorf("%s: got results %v, want none", want, results)
+		}
 		var e *client.Error
-		if results, err := c.Batch(t.Context(), operations); results != nil || !errors.As(err, &e) || e.Code != want || !errors.Is(err, client.ErrNotApplied) {
-			t.Errorf("got results %v and error %v, want %s", results, err, want)
+		if !errors.As(err, &e) || e.Code != want {
+			t.Errorf("got error %v, want code %s", err, want)
+		}
+		if !errors.Is(err, client.ErrNotApplied) {
+			t.Errorf("%s: got error %v, want %v", want, err, client.ErrNotApplied)
 		}
 	}
 

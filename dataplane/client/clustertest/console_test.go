@@ -43,10 +43,14 @@ func send(t *testing.T, method, addr, path, body string, headers ...string) (*ht
 func checkConsole(t *testing.T, addr string) {
 	t.Helper()
 	page, _ := send(t, "GET", addr, "/", "")
-	if got := page.Header["Content-Security-Policy"]; page.StatusCode != 200 || len(got) != 1 ||
-		!strings.Contains(got[0], "script-src http://"+addr+"/console/;") {
-		t.Errorf("%s: got %d with %q, want the console", addr, page.StatusCode, got)
+	if page.StatusCode != 200 {
+		t.Errorf("%s: got %d for the console, want 200", addr, page.StatusCode)
 	}
+	want := "script-src http://" + addr + "/console/;"
+	if got := page.Header["Content-Security-Policy"]; len(got) != 1 || !strings.Contains(got[0], want) {
+		t.Errorf("%s: got Content-Security-Policy %q, want one with %q", addr, got, want)
+	}
+
 	if other, _ := send(t, "GET", addr, "/", "", "Host", "evil.example"); other.StatusCode != 421 {
 		t.Errorf("%s: got %d for another Host, want 421", addr, other.StatusCode)
 	}

@@ -16,8 +16,17 @@ func TestConditionalRead(t *testing.T) {
 	}
 
 	v, err := c.Get(t.Context(), "conditional", client.IfNoneMatch(`"0badcafe-1"`, put.ETag))
-	if e := (*client.Error)(nil); !errors.Is(err, client.ErrNotModified) || v != nil || !errors.As(err, &e) || e.Info.Node != "n1" {
-		t.Errorf("unchanged value: got %+v, %v, want %v", v, err, client.ErrNotModified)
+	if !errors.Is(err, client.ErrNotModified) {
+		t.Errorf("unchanged value: got %v, want %v", err, client.ErrNotModified)
+	}
+	if v != nil {
+		t.Errorf("unchanged value: got %+v, want no value", v)
+	}
+	var e *client.Error
+	if !errors.As(err, &e) {
+		t.Errorf("unchanged value: got %v, want a *client.Error", err)
+	} else if e.Info.Node != "n1" {
+		t.Errorf("unchanged value: got node %q, want n1", e.Info.Node)
 	}
 
 	if _, err := c.Get(t.Context(), "conditional", client.IfMatch(`"0badcafe-1"`)); !errors.Is(err, client.ErrPreconditionFailed) {

@@ -23,9 +23,17 @@ func TestTxn(t *testing.T) {
 		Then(client.PutOp(name, []byte("a"), client.ContentType("text/x"), client.TTL(time.Hour)),
 			client.IncrementOp(count, math.MinInt64)).
 		Do(ctx, client.Explain())
-	if err != nil || !created.Succeeded || created.Results[1].Sum != math.MinInt64 ||
-		created.Results[0].Existed || created.Info.Partition == "" || created.Info.Route == "" {
-		t.Fatalf("got %+v, %v, want two created values", created, err)
+	if err != nil || !created.Succeeded {
+		t.Fatalf("create: got %+v, %v, want a success", created, err)
+	}
+	if created.Results[0].Existed {
+		t.Error("create: got Existed true for the put, want false")
+	}
+	if sum := created.Results[1].Sum; sum != math.MinInt64 {
+		t.Errorf("create: got sum %d, want %d", sum, int64(math.MinInt64))
+	}
+	if created.Info.Partition == "" || created.Info.Route == "" {
+		t.Errorf("create: got partition %q and route %q, want both", created.Info.Partition, created.Info.Route)
 	}
 
 	etag := created.Results[0].ETag
@@ -34,15 +42,36 @@ func TestTxn(t *testing.T) {
 	if err != nil || !read.Succeeded {
 		t.Fatalf("got %+v, %v, want all checks to hold", read, err)
 	}
-	if v := read.Results[0].Value; string(v.Data) != "a" || v.ETag != etag || v.ContentType != "text/x" ||
-		v.ExpiresIn <= 0 || read.Results[1].Value != nil || read.Results[1].Existed {
-		t.Errorf("got results %+v, want the first value only", read.Results)
+
+	v := read.Results[0].Value
+	if string(v.Data) != "a" {
+		t.Errorf("read: got data %q, want %q", v.Data, "a")
+	}
+	if v.ETag != etag {
+		t.Errorf("read: got ETag %s, want %s", v.ETag, etag)
+	}
+	if v.ContentType != "text/x" {
+		t.Errorf("read: got content type %q, want text/x", v.ContentType)
+	}
+	if v.ExpiresIn <= 0 {
+		t.Errorf("read: got ExpiresIn %v, want more than 0", v.ExpiresIn)
+	}
+	if r := read.Results[1]; r.Value != nil || r.Existed {
+		t.Errorf("read of a missing key: got value %+v and Existed %t, want neither", r.Value, r.Existed)
 	}
 
 	failed, err := c.Txn().If(client.Exists(name), client.Equals(name, nil)).Then(client.DeleteOp(name)).Else(client.GetOp(count)).ReturnCurrent().Do(ctx)
-	if err != nil || failed.Succeeded || failed.FailedCheck != 1 || string(failed.Current.Data) != "a" ||
-		string(failed.Results[0].Value.Data) != "-9223372036854775808" {
-		t.Errorf("got %+v, %v, want the current value of the second check's key, and the count", failed, err)
+	if err != nil || failed.Succeeded {
+		t.Fatalf("got %+v, %v, want a failed check", failed, err)
+	}
+	if failed.FailedCheck != 1 {
+		t.Errorf("got failed check %d, want 1", failed.FailedCheck)
+	}
+	if string(failed.Current.Data) != "a" {
+		t.Errorf("got current value %q, want %q", failed.Current.Data, "a")
+	}
+	if got, want := string(failed.Results[0].Value.Data), "-9223372036854775808"; got != want {
+		t.Errorf("got count %s from the else branch, want %s", got, want)
 	}
 
 	var e *client.Error
@@ -52,8 +81,15 @@ func TestTxn(t *testing.T) {
 		"get-in-writing-branch": c.Txn().Then(client.DeleteOp(count), client.GetOp(name)),
 		"bad-operation":         c.Txn().Then(client.DeleteOp(count, client.IfExists())),
 	} {
-		if result, err := txn.Do(ctx); result != nil || !errors.As(err, &e) || e.Code != want || !errors.Is(err, client.ErrNotApplied) {
-			t.Errorf("got %+v, %v, want %s", result, err, want)
+		result, err := txn.Do(ctx)
+		if result != nil {
+			t.Errorf("%s: got result %+v, want none", want, result)
+		}
+		if !errors.As(err, &e) || e.Code != want {
+			t.Errorf("got %v, want code %s", err, want)
+		}
+		if !errors.Is(err, client.ErrNotApplied) {
+			t.Errorf("%s: got %v, want %v", want, err, client.ErrNotApplied)
 		}
 	}
 	if v, err := c.Get(ctx, count); err != nil || string(v.Data) != "-9223372036854775808" {
@@ -68,8 +104,11 @@ func TestUpdateAcrossPartitions(t *testing.T) {
 	low, high := "{bar}"+rand.Text(), "{foo}"+rand.Text()
 
 	created, err := c.Txn().If(client.Absent(low)).Then(client.PutOp(low, nil), client.PutOp(high, nil)).Do(t.Context())
-	if err != nil || !created.Succeeded || created.Results[0].ETag+created.Results[1].ETag != "" {
-		t.Fatalf("got %+v, %v, want a success without ETags", created, err)
+	if err != nil || !created.Succeeded {
+		t.Fatalf("got %+v, %v, want a success", created, err)
+	}
+	if a, b := created.Results[0].ETag, created.Results[1].ETag; a != "" || b != "" {
+		t.Fatalf("got ETags %q and %q, want none", a, b)
 	}
 
 	const updates = 8
