@@ -137,9 +137,16 @@ func TestTurnWithoutWriteIsCancelled(t *testing.T) {
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.server.conflicts.note([]byte("a"), n.Now())
 		n.dial(StandalonePort).run("GETDEL a -> nil")
-		if first, last := n.sent[0], n.sent[len(n.sent)-1]; first.Action != replica.TakeTurn ||
-			last.Action != replica.CancelTurn || last.Turn != first.Turn {
-			t.Errorf("got the turns %v and %v", first, last)
+
+		first, last := n.sent[0], n.sent[len(n.sent)-1]
+		if first.Action != replica.TakeTurn {
+			t.Errorf("got the first action %v, want %v", first.Action, replica.TakeTurn)
+		}
+		if last.Action != replica.CancelTurn {
+			t.Errorf("got the last action %v, want %v", last.Action, replica.CancelTurn)
+		}
+		if last.Turn != first.Turn {
+			t.Errorf("cancelled the turn %v, want %v", last.Turn, first.Turn)
 		}
 	})
 }

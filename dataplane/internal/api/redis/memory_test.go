@@ -333,9 +333,17 @@ func TestTransactionsHaveLimits(t *testing.T) {
 
 		c = n.dial(ClusterPort)
 		c.pipeline("MULTI -> +OK\n" + strings.Repeat("CLUSTER SHARDS -> +QUEUED\n", 200) + "INCR b -> +QUEUED")
-		if got := c.do("EXEC").Items; got[0].Code() != "" || got[199].Code() != "ERR" || got[200].Int() != 1 {
-			t.Errorf("got %v and %v, want an error in place of a reply that has no memory", got[0], got[199:])
+		replies := c.do("EXEC").Items
+		if replies[0].Code() != "" {
+			t.Errorf("first CLUSTER SHARDS: got %v, want a success", replies[0])
 		}
+		if replies[199].Code() != "ERR" {
+			t.Errorf("last CLUSTER SHARDS: got %v, want ERR in place of a reply that has no memory", replies[199])
+		}
+		if replies[200].Int() != 1 {
+			t.Errorf("INCR: got %v, want 1", replies[200])
+		}
+
 		c.run("DBSIZE -> :1")
 		n.wantNoMemory()
 	})
@@ -513,8 +521,14 @@ func TestCollectionsStayDecodedWithinBudget(t *testing.T) {
 			LLEN {a}1     -> :349523
 			LLEN {a}2     -> :349524`)
 
-		if kept[0] == nil || kept[1] != kept[0] || kept[2] != nil {
-			t.Errorf("got %p, %p and %p, want the first list twice, and no room for the second", kept[0], kept[1], kept[2])
+		if kept[0] == nil {
+			t.Error("first probe: got no decoded list, want one")
+		}
+		if kept[1] != kept[0] {
+			t.Errorf("second probe: got the list %p, want %p again", kept[1], kept[0])
+		}
+		if kept[2] != nil {
+			t.Errorf("third probe: got the decoded list %p, want none, because the budget has no room", kept[2])
 		}
 	})
 }

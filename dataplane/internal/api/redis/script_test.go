@@ -79,10 +79,19 @@ func TestScriptsWithoutKeysShareTimeoutOfTransaction(t *testing.T) {
 			c.run("MULTI -> +OK\n" + first + " -> +QUEUED\n" + strings.Repeat(script+" -> +QUEUED\n", 10))
 			began := time.Now()
 			got := c.do("EXEC").Items
-			if took := time.Since(began); took > timeout || got[0].Code() != "" || got[1].Code() != "ERR" || got[10].Code() != "ERR" {
-				t.Errorf("%s: got %v after %v, want errors that clients do not retry, in time", first, got, took)
+			if took := time.Since(began); took > timeout {
+				t.Errorf("%s: EXEC took %v, want at most %v", first, took, timeout)
+			}
+			if got[0].Code() != "" {
+				t.Errorf("%s: got %v, want a success", first, got[0])
+			}
+			for _, i := range []int{1, 10} {
+				if got[i].Code() != "ERR" {
+					t.Errorf("%s: got %v for script %d, want ERR, which clients do not retry", first, got[i], i)
+				}
 			}
 		}
+
 		c.run(`GET k -> "1"`)
 	})
 }

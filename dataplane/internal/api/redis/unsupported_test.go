@@ -121,8 +121,15 @@ func TestUnsupportedCommandsAreReported(t *testing.T) {
 		}
 
 		recent := n.server.requests.Metrics.Unsupported
-		if got := recent(); len(got) != 3 || got[0].Count != 400 || got[0].Role == "" {
-			t.Errorf("got %+v, want three commands with a role", got)
+		reported := recent()
+		if len(reported) != 3 {
+			t.Fatalf("got %+v, want three commands", reported)
+		}
+		if reported[0].Count != 400 {
+			t.Errorf("got the count %d for the first command, want 400", reported[0].Count)
+		}
+		if reported[0].Role == "" {
+			t.Error("got no role for the first command, want one")
 		}
 
 		for name := range strings.FieldsSeq(missingFeatures["pub/sub"] + " " + missingFeatures["geospatial indexes"] + " " + missingFeatures["streams"]) {

@@ -45,9 +45,14 @@ func readAll(t *testing.T, source io.Reader, l Limits, memory int) (lines []stri
 	for {
 		args, err := r.Read(l)
 		switch size := len(bytes.Join(args, nil)) + ArgumentOverhead*len(args); {
-		case err == nil && (len(args) == 0 || size != m.command || size > l.CommandBytes ||
-			len(r.buffer) > max(smallBufferBytes, m.buffer)):
-			t.Fatalf("%d arguments take %d bytes, with %d reserved, and a buffer of %d", len(args), size, m.command, len(r.buffer))
+		case err == nil && len(args) == 0:
+			t.Fatal("got a command without arguments")
+		case err == nil && size != m.command:
+			t.Fatalf("%d arguments have %d bytes reserved, want %d", len(args), m.command, size)
+		case err == nil && size > l.CommandBytes:
+			t.Fatalf("%d arguments take %d bytes, want at most %d", len(args), size, l.CommandBytes)
+		case err == nil && len(r.buffer) > max(smallBufferBytes, m.buffer):
+			t.Fatalf("got a buffer of %d bytes, want at most %d", len(r.buffer), max(smallBufferBytes, m.buffer))
 		case err == nil:
 			lines = append(lines, fmt.Sprintf("%q", args))
 		case errors.Is(err, io.EOF):

@@ -53,10 +53,17 @@ func TestRolesShareWorkers(t *testing.T) {
 			for len(starts) > 0 {
 				started = append(started, <-starts)
 			}
+			if got := strings.Join(started, " "); got != test.wantStarted {
+				t.Errorf("%s: started %s, want %s", name, got, test.wantStarted)
+			}
+
 			endAll()
 			synctest.Wait()
-			if got := strings.Join(started, " "); got != test.wantStarted || s.running != 0 || len(s.roles) != 0 {
-				t.Errorf("%s: got %s, want %s; %d workers and %d roles are left", name, got, test.wantStarted, s.running, len(s.roles))
+			if s.running != 0 {
+				t.Errorf("%s: %d workers are left, want 0", name, s.running)
+			}
+			if len(s.roles) != 0 {
+				t.Errorf("%s: %d roles are left, want 0", name, len(s.roles))
 			}
 		})
 	}
