@@ -36,9 +36,20 @@ func TestFewRequestsAreCountedExactly(t *testing.T) {
 			{Key: "a", Partition: 1, Requests: 1, Traffic: 10, ReadShare: 0.75},
 			{KeyBase64: []byte{0xff}, Partition: 3, Requests: 0.05, Traffic: 50},
 		}
-		if got := n.HotKeys(); !reflect.DeepEqual(got.Keys, want) || got.Requests != 1.05 || got.Traffic != 60 || time.Duration(got.Window) != 20*time.Second {
-			t.Errorf("got %+v, want %+v in 20 s", got, want)
+		hot := n.HotKeys()
+		if !reflect.DeepEqual(hot.Keys, want) {
+			t.Errorf("got keys %+v, want %+v", hot.Keys, want)
 		}
+		if hot.Requests != 1.05 {
+			t.Errorf("got %v requests a second, want 1.05", hot.Requests)
+		}
+		if hot.Traffic != 60 {
+			t.Errorf("got traffic %v, want 60", hot.Traffic)
+		}
+		if window := time.Duration(hot.Window); window != 20*time.Second {
+			t.Errorf("got window %v, want 20s", window)
+		}
+
 		rates := []status.PartitionRate{{Partition: 1, Requests: 1, Traffic: 10}, {Partition: 3, Requests: 0.05, Traffic: 50}}
 		if got := n.PartitionRates(1000); !reflect.DeepEqual(got, rates) {
 			t.Errorf("got %+v, want %+v", got, rates)
@@ -76,8 +87,14 @@ func TestHeavyKeysAreFoundAmongMany(t *testing.T) {
 		}
 
 		n.sampler.mu.Lock()
-		if s := &n.sampler; s.samples > 5000 || len(s.byRequests.indices) != summarySize || len(s.byBytes.counts) != summarySize {
-			t.Errorf("got %d samples and %d keys, want at most 5,000 and %d", s.samples, len(s.byRequests.indices), summarySize)
+		if got := n.sampler.samples; got > 5000 {
+			t.Errorf("got %d samples, want at most 5,000", got)
+		}
+		if got := len(n.sampler.byRequests.indices); got != summarySize {
+			t.Errorf("got %d keys by requests, want %d", got, summarySize)
+		}
+		if got := len(n.sampler.byBytes.counts); got != summarySize {
+			t.Errorf("got %d keys by bytes, want %d", got, summarySize)
 		}
 		n.sampler.mu.Unlock()
 

@@ -158,8 +158,16 @@ func TestRejectedConnectionsCountForOneMinute(t *testing.T) {
 				t.Errorf("after %v more: got %d, want %d", c.after, n.RejectedConnections(3), c.want)
 			}
 		}
-		if steps := n.Traffic("", 0).Steps; len(steps) != 1 || steps[0].RejectedConnections != 3 || steps[0].Requests() != 0 {
-			t.Errorf("got %+v, want one step with the connections, and without requests", steps)
+
+		steps := n.Traffic("", 0).Steps
+		if len(steps) != 1 {
+			t.Fatalf("got steps %+v, want one", steps)
+		}
+		if got := steps[0].RejectedConnections; got != 3 {
+			t.Errorf("got %d rejected connections in the step, want 3", got)
+		}
+		if got := steps[0].Requests(); got != 0 {
+			t.Errorf("got %d requests in the step, want 0", got)
 		}
 	})
 }

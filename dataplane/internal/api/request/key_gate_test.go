@@ -25,8 +25,14 @@ func TestGateLetsNoEntryStarve(t *testing.T) {
 		second := enterLater(t, &g, "b c", time.Minute)
 		third := enterLater(t, &g, "c d", time.Minute)
 		other := enterLater(t, &g, "e", time.Minute)
-		if len(second) != 0 || len(third) != 0 || len(other) != 1 {
-			t.Fatalf("got %d, %d and %d admissions, want only the last", len(second), len(third), len(other))
+		if len(second) != 0 {
+			t.Fatal("the second entry was admitted, want it to wait for key b")
+		}
+		if len(third) != 0 {
+			t.Fatal("the third entry was admitted, want it to wait behind the second")
+		}
+		if len(other) != 1 {
+			t.Fatal("the entry with another key waits, want it admitted")
 		}
 
 		leave()

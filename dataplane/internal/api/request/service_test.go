@@ -25,10 +25,14 @@ func TestNewRejectsInvalidOptions(t *testing.T) {
 	if _, err := New(Options{Backend: idleBackend{}, Registerer: registry}); err == nil {
 		t.Error("with metrics that are registered already: got no error")
 	}
-	if _, err := New(Options{Backend: idleBackend{}, Limits: Limits{RequestMemory: 1, MaxHeaderBytes: 1}}); err == nil ||
-		!strings.Contains(err.Error(), "request-memory") || !strings.Contains(err.Error(), "header") {
-		t.Errorf("with two invalid limits: got %v, want both", err)
+
+	_, err = New(Options{Backend: idleBackend{}, Limits: Limits{RequestMemory: 1, MaxHeaderBytes: 1}})
+	for _, want := range []string{"request-memory", "header"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("with two invalid limits: got %v, want an error with %q", err, want)
+		}
 	}
+
 	if _, err := New(Options{}); err == nil {
 		t.Error("without a backend: got no error")
 	}
