@@ -266,9 +266,13 @@ func TestReplicasOfServedPartitionsAreConfirmed(t *testing.T) {
 	w.reports["n2"] = Report{MapVersion: 1} // it does not apply newer maps
 	w.silentNodes["n3"] = true
 	times, first := countConfirmations(w, time.Minute)
-	if fmt.Sprint(times) != "map[n1:3 n4:3]" || first < 5*time.Second || first > 6*time.Second {
-		t.Errorf("got confirmations %v, the first after %v; want map[n1:3 n4:3] after 5 to 6 s", times, first)
+	if fmt.Sprint(times) != "map[n1:3 n4:3]" {
+		t.Errorf("got confirmations %v, want map[n1:3 n4:3]", times)
 	}
+	if first < 5*time.Second || first > 6*time.Second {
+		t.Errorf("got the first confirmation after %v, want 5 to 6 s", first)
+	}
+
 	w.d.BecameLeader(w.now)
 	if times, _ := countConfirmations(w, time.Second); fmt.Sprint(times) != "map[n1:1 n4:1]" {
 		t.Errorf("got confirmations %v by a new leader, want map[n1:1 n4:1]", times)

@@ -100,8 +100,14 @@ func checkFailure(t *rapid.T, m *partition.Map, health map[partition.NodeID]Heal
 
 	for _, ch := range fail.Changes {
 		was, _ := m.Partition(ch.Partition)
-		if !was.InSync(fail.Node) || health[ch.Primary].State != Live || !was.InSync(ch.Primary) {
-			t.Fatalf("%+v\nfor %+v: want a failed in-sync replica and a live in-sync primary; health: %v", ch, was, health)
+		if !was.InSync(fail.Node) {
+			t.Fatalf("%+v\nfor %+v: the failed node %q was not in sync", ch, was, fail.Node)
+		}
+		if health[ch.Primary].State != Live {
+			t.Fatalf("%+v\nfor %+v: the primary is %v, want live", ch, was, health[ch.Primary])
+		}
+		if !was.InSync(ch.Primary) {
+			t.Fatalf("%+v\nfor %+v: the primary %q was not in sync", ch, was, ch.Primary)
 		}
 		if was.Primary != ch.Primary && was.Primary != "" && health[was.Primary].State != Suspected {
 			t.Fatalf("%+v replaces a primary that is %v, want suspected", ch, health[was.Primary])

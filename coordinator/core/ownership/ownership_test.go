@@ -76,8 +76,11 @@ func (p *pair) own(id partition.ID) *Ownership {
 	p.t.Helper()
 	p.want(id)
 	gained, _ := p.renew()
-	if len(gained) != 1 || gained[0].Partition != id || !gained[0].IsValid(p.now) {
-		p.t.Fatalf("got %v, want to own %v", gained, id)
+	if len(gained) != 1 || gained[0].Partition != id {
+		p.t.Fatalf("gained %v, want only %v", gained, id)
+	}
+	if !gained[0].IsValid(p.now) {
+		p.t.Fatalf("the new ownership of %v is not valid", id)
 	}
 	return gained[0]
 }
@@ -148,8 +151,14 @@ func TestReplyRenewsOnlyWhatItsRenewalNamed(t *testing.T) {
 	p.apply(state.ChangeOwners{Revoke: listed.Owned})
 	a := p.reply(&later)
 	p.holder.Take(p.now, &later, a)
-	if !a.Matches || len(gained) != 1 || gained[0].Remaining(p.now) != tick {
-		t.Errorf("got %+v, and %v left, want a match that renews nothing", a, gained[0].Remaining(p.now))
+	if !a.Matches {
+		t.Errorf("got the reply %+v, want a match", a)
+	}
+	if len(gained) != 1 {
+		t.Fatalf("gained %v, want one ownership", gained)
+	}
+	if got := gained[0].Remaining(p.now); got != tick {
+		t.Errorf("got %v left, want %v: the match must renew nothing", got, tick)
 	}
 }
 
@@ -159,9 +168,16 @@ func TestRevokedOwnershipIsLost(t *testing.T) {
 	first, second := p.own(0), p.own(1)
 	p.now += Lease / 2
 	p.apply(state.ChangeOwners{Revoke: []partition.OwnerToken{first.OwnerToken}})
-	if _, lost := p.renew(); len(lost) != 1 || lost[0] != first || first.IsValid(p.now) || !second.IsValid(p.now) {
+	if _, lost := p.renew(); len(lost) != 1 || lost[0] != first {
 		t.Errorf("lost %v, want only the revoked ownership", lost)
 	}
+	if first.IsValid(p.now) {
+		t.Error("the revoked ownership is still valid")
+	}
+	if !second.IsValid(p.now) {
+		t.Error("the other ownership is no longer valid")
+	}
+
 	p.now += Expiry - tick
 	p.renew()
 	if p.expired() != 0 {

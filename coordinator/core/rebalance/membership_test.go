@@ -121,8 +121,15 @@ func TestLargeLossRepairsOnlyWrites(t *testing.T) {
 				w.runSecond()
 			}
 			forecast := w.planState().WriteRepairs(w.m.Map())
-			if want := len(w.unwritable()); want == 0 || w.copies > 0 || forecast != (partition.WriteRepairs{Planned: want}) {
-				t.Fatalf("after 59 s: got %d copies and the forecast %+v, want none, and %d planned", w.copies, forecast, want)
+			want := partition.WriteRepairs{Planned: len(w.unwritable())}
+			if want.Planned == 0 {
+				t.Fatal("after 59 s: no partition rejects writes, want some")
+			}
+			if w.copies > 0 {
+				t.Fatalf("after 59 s: got %d copies, want none", w.copies)
+			}
+			if forecast != want {
+				t.Fatalf("after 59 s: got the forecast %+v, want %+v", forecast, want)
 			}
 
 			w.settle()

@@ -70,8 +70,14 @@ func TestSlowNodeGetsNoPrimaries(t *testing.T) {
 	w.run(5 * time.Minute) // longer than ReplaceAfter
 	primaries := w.m.Map().PrimaryCounts()[slow]
 	replicas := w.replicaCount(slow)
-	if primaries > 0 || replicas != had || had == 0 {
-		t.Errorf("got %d primaries and %d replicas on the slow node, want 0 and %d", primaries, replicas, had)
+	if had == 0 {
+		t.Error("the slow node had no replicas to keep")
+	}
+	if primaries > 0 {
+		t.Errorf("got %d primaries on the slow node, want none", primaries)
+	}
+	if replicas != had {
+		t.Errorf("got %d replicas on the slow node, want still %d", replicas, had)
 	}
 
 	w.health[slow] = liveness.Health{State: liveness.Live}

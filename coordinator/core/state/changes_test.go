@@ -57,9 +57,16 @@ func TestChangeIsCompareAndSet(t *testing.T) {
 	c.mustReject(remove, ErrStale)
 	r := c.apply(remove)
 	var stale *StaleError
-	if !errors.As(r.Partitions[0].Err, &stale) || stale.Current.Epoch != 2 || r.Partitions[0].Current.Epoch != 2 {
-		t.Errorf("got %+v, want the current configuration, in epoch 2", r.Partitions[0])
+	if !errors.As(r.Partitions[0].Err, &stale) {
+		t.Fatalf("got error %v, want a StaleError", r.Partitions[0].Err)
 	}
+	if got := stale.Current.Epoch; got != 2 {
+		t.Errorf("got epoch %d in the error, want 2", got)
+	}
+	if got := r.Partitions[0].Current.Epoch; got != 2 {
+		t.Errorf("got epoch %d in the result, want 2", got)
+	}
+
 	c.mustApply(c.changePartition("n1", 1, 2)) // only raises the epoch (rule C1)
 	c.wantPartition("3 n1 [n1 n2] [n3] [] []")
 	c.mustApply(c.changePartition("n1", 1, 2, 3))
@@ -130,8 +137,10 @@ func TestCommandRaisesEpochOnce(t *testing.T) {
 	next := second
 	next.Epoch++
 	r := c.apply(ChangePartitions{[]partition.Change{first, second, next}})
-	if r.Partitions[0].Err != nil || !errors.Is(r.Partitions[1].Err, ErrStale) || !errors.Is(r.Partitions[2].Err, ErrStale) {
-		t.Errorf("got %+v, want only the first change accepted", r.Partitions)
+	for i, want := range []error{nil, ErrStale, ErrStale} {
+		if err := r.Partitions[i].Err; !errors.Is(err, want) {
+			t.Errorf("change %d: got error %v, want %v", i, err, want)
+		}
 	}
 	c.wantPartition("2 n1 [n1 n2] [n3] [] []")
 }
@@ -151,11 +160,26 @@ func TestFailNodeAppliesEachChangeOnItsOwn(t *testing.T) {
 		{Partition: 2, Epoch: 1, Primary: "n2", Replicas: replicas(2), Reason: "silent"},
 	}}
 	r := c.apply(fail)
-	if r.Err != nil || r.Partitions[0].Err != nil || !errors.Is(r.Partitions[1].Err, ErrStale) || r.Partitions[2].Err != nil {
-		t.Errorf("got %+v, want all changes accepted but the second", r)
+	if r.Err != nil {
+		t.Fatal(r.Err)
 	}
-	if c.m.Map().Version != c.index || c.partition(0).Primary != "n2" || c.partition(1).Primary != "n1" || c.partition(2).Epoch != 2 {
-		t.Errorf("got %+v, want the accepted changes in the map", c.m.Map().Partitions)
+	for i, want := range []error{nil, ErrStale, nil} {
+		if err := r.Partitions[i].Err; !errors.Is(err, want) {
+			t.Errorf("change %d: got error %v, want %v", i, err, want)
+		}
+	}
+
+	if got := c.m.Map().Version; got != c.index {
+		t.Errorf("got version %d, want %d", got, c.index)
+	}
+	if got := c.partition(0).Primary; got != "n2" {
+		t.Errorf("partition 0: got primary %q, want n2", got)
+	}
+	if got := c.partition(1).Primary; got != "n1" {
+		t.Errorf("partition 1: got primary %q, want still n1", got)
+	}
+	if got := c.partition(2).Epoch; got != 2 {
+		t.Errorf("partition 2: got epoch %d, want 2", got)
 	}
 
 	c.mustApply(c.nextIncarnation(1))
@@ -249,8 +273,22 @@ func TestRecoverPartition(t *testing.T) {
 		t.Error("the retried command changed the map")
 	}
 
-	if o := c.m.Overrides(); len(o) != 1 || o[0].Unsafe || o[0].Epoch != 4 || o[0].Before.Epoch != 3 || o[0].Replica != replicas(2)[0] {
-		t.Errorf("got overrides %+v, want the promotion of n2 in epoch 4", o)
+	overrides := c.m.Overrides()
+	if len(overrides) != 1 {
+		t.Fatalf("got overrides %+v, want one", overrides)
+	}
+	o := overrides[0]
+	if o.Unsafe {
+		t.Error("the override is unsafe, want a safe one")
+	}
+	if o.Epoch != 4 {
+		t.Errorf("override: got epoch %d, want 4", o.Epoch)
+	}
+	if o.Before.Epoch != 3 {
+		t.Errorf("override: got previous epoch %d, want 3", o.Before.Epoch)
+	}
+	if want := replicas(2)[0]; o.Replica != want {
+		t.Errorf("override: got replica %+v, want %+v", o.Replica, want)
 	}
 }
 
@@ -283,8 +321,20 @@ func TestUnsafeRecoverPartition(t *testing.T) {
 
 	c.mustReject(UnsafeRecoverPartition{Node: "n3", Lineage: 8, Epoch: 3}, ErrStale) // a retried command
 	c.wantPartition("4 n3 [n3] [n1 n2] [] []")
-	if o := c.m.Overrides(); len(o) != 1 || !o[0].Unsafe || o[0].Lineage != 8 || o[0].Before.Lineage != 7 {
-		t.Errorf("got overrides %+v, want one unsafe recovery with lineage 8", o)
+
+	overrides := c.m.Overrides()
+	if len(overrides) != 1 {
+		t.Fatalf("got overrides %+v, want one", overrides)
+	}
+	o := overrides[0]
+	if !o.Unsafe {
+		t.Error("the override is safe, want an unsafe one")
+	}
+	if o.Lineage != 8 {
+		t.Errorf("override: got lineage %d, want 8", o.Lineage)
+	}
+	if o.Before.Lineage != 7 {
+		t.Errorf("override: got previous lineage %d, want 7", o.Before.Lineage)
 	}
 }
 

@@ -110,9 +110,14 @@ func TestLateProposalDoesNotRaiseClusterVersion(t *testing.T) {
 				t.Error("the cluster version is still due")
 			}
 
-			if r := c.apply(finish); (r.Err == nil) != test.mayBeFinished ||
-				(c.m.Map().ClusterVersion == newClusterVersion) != test.mayBeFinished || c.m.Upgrade().Held {
-				t.Errorf("finish: got %v, cluster version %d and %+v", r.Err, c.m.Map().ClusterVersion, c.m.Upgrade())
+			if r := c.apply(finish); (r.Err == nil) != test.mayBeFinished {
+				t.Errorf("finish: got error %v, want success: %t", r.Err, test.mayBeFinished)
+			}
+			if got := c.m.Map().ClusterVersion; (got == newClusterVersion) != test.mayBeFinished {
+				t.Errorf("finish: got cluster version %d, want it raised: %t", got, test.mayBeFinished)
+			}
+			if c.m.Upgrade().Held {
+				t.Error("finish: the cluster version is held")
 			}
 		})
 	}

@@ -31,8 +31,14 @@ func TestFrequentDeletionsDisplaceOnlyTheirOwnEvents(t *testing.T) {
 		c.mustApply(deletionBy("client/cache"))
 	}
 	events := c.m.Events()
-	if len(events) != 1+MaxDeletionEvents || events[0].Kind != "setting" || events[1].Subject != "client/operator" {
-		t.Errorf("got %d events that begin with %+v, want the creation and the operator's deletion first", len(events), events[:2])
+	if len(events) != 1+MaxDeletionEvents {
+		t.Fatalf("got %d events, want %d", len(events), 1+MaxDeletionEvents)
+	}
+	if events[0].Kind != "setting" {
+		t.Errorf("got a first event of the kind %q, want setting, for the creation", events[0].Kind)
+	}
+	if events[1].Subject != "client/operator" {
+		t.Errorf("got a second event about %q, want the deletion by client/operator", events[1].Subject)
 	}
 
 	restored, err := Restore(c.m.Snapshot())

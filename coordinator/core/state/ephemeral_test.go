@@ -144,16 +144,28 @@ func TestEphemeralRecoveryLeavesNoRecord(t *testing.T) {
 	c.mustApply(c.changePartition("n2", 2))
 	c.mustApply(expire(2))
 	c.mustApply(RecoverPartition{Partition: 0, Node: "n1", Epoch: c.partition(0).Epoch})
-	if got := c.partition(0); got.Primary != "n1" || got.Lineage != 7 || len(c.m.Overrides()) != 0 {
-		t.Errorf("got %+v and %d overrides, want n1 with the same lineage, and no override", got, len(c.m.Overrides()))
+	if got := c.partition(0).Primary; got != "n1" {
+		t.Errorf("got primary %q, want n1", got)
+	}
+	if got := c.partition(0).Lineage; got != 7 {
+		t.Errorf("got lineage %d, want still 7", got)
+	}
+	if got := c.m.Overrides(); len(got) != 0 {
+		t.Errorf("got overrides %+v, want none", got)
 	}
 }
 
 // A restarted server is empty. If the moves were limited, it would take minutes to get its replicas.
 func TestEphemeralClusterDoesNotLimitMoves(t *testing.T) {
 	t.Parallel()
-	if r := ephemeralCluster(t).m.Map().Rebalance; r.MaxConcurrentMoves < partition.MaxPartitions ||
-		r.MaxConcurrentMovesPerNode < partition.MaxPartitions || r.Throttle != 0 {
-		t.Errorf("got %+v, want no limits", r)
+	r := ephemeralCluster(t).m.Map().Rebalance
+	if got := r.MaxConcurrentMoves; got < partition.MaxPartitions {
+		t.Errorf("got a limit of %d moves, want at least %d", got, partition.MaxPartitions)
+	}
+	if got := r.MaxConcurrentMovesPerNode; got < partition.MaxPartitions {
+		t.Errorf("got a limit of %d moves per node, want at least %d", got, partition.MaxPartitions)
+	}
+	if r.Throttle != 0 {
+		t.Errorf("got a throttle of %d, want none", r.Throttle)
 	}
 }

@@ -197,11 +197,24 @@ func TestEventsAreLimited(t *testing.T) {
 	}
 	events := s.m.Events()
 	newest := events[len(events)-1]
-	if len(events) != MaxEvents || events[rare-1].Kind == "load" || newest.ID-events[rare].ID != uint64(MaxEvents-rare-1) {
-		t.Errorf("got %d events, want %d: the %d rare ones, and the newest others", len(events), MaxEvents, rare)
+	if len(events) != MaxEvents {
+		t.Fatalf("got %d events, want %d", len(events), MaxEvents)
 	}
-	if len(newest.Text) != maxEventText || strings.Contains(newest.Text, "\x1b") || len(newest.Partitions) != maxEventPartitions {
-		t.Errorf("got %+v, want a short, printable text and a short list", newest)
+	if events[rare-1].Kind == "load" {
+		t.Errorf("got %+v as event %d, want the last of the rare ones", events[rare-1], rare-1)
+	}
+	if got, want := newest.ID-events[rare].ID, uint64(MaxEvents-rare-1); got != want {
+		t.Errorf("the IDs of the other events span %d, want %d: only the newest ones", got, want)
+	}
+
+	if len(newest.Text) != maxEventText {
+		t.Errorf("got a text of %d bytes, want %d", len(newest.Text), maxEventText)
+	}
+	if strings.Contains(newest.Text, "\x1b") {
+		t.Errorf("got the text %q, want one without escape characters", newest.Text)
+	}
+	if len(newest.Partitions) != maxEventPartitions {
+		t.Errorf("got %d partitions in the event, want %d", len(newest.Partitions), maxEventPartitions)
 	}
 
 	var rejected RecordEvents
@@ -288,7 +301,17 @@ func TestFindingThatGetsWorseKeepsItsStart(t *testing.T) {
 		l.Now += 1000
 		l.begin(&partition.Map{}, Condition{Kind: kind, Subject: "no-space", Text: "Full"})
 	}
-	if len(l.Conditions) != 1 || l.Conditions[0].Since != 1000 || len(l.Events) != 2 || l.Events[1].Severity != severityCritical {
-		t.Errorf("got %+v, want one condition with the first start, and two events", l)
+
+	if len(l.Conditions) != 1 {
+		t.Fatalf("got conditions %+v, want one", l.Conditions)
+	}
+	if got := l.Conditions[0].Since; got != 1000 {
+		t.Errorf("got the start %d, want the first one, 1000", got)
+	}
+	if len(l.Events) != 2 {
+		t.Fatalf("got events %+v, want two", l.Events)
+	}
+	if got := l.Events[1].Severity; got != severityCritical {
+		t.Errorf("got severity %v in the second event, want %v", got, severityCritical)
 	}
 }

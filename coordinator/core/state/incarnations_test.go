@@ -112,8 +112,16 @@ func TestOldMapDoesNotMakeDiskLost(t *testing.T) {
 
 	c.mustReject(r, ErrMapFrozen)
 	c.wantPartition("1 n1 [n1 n2 n3] [] [] []")
-	if u := c.m.UnsettledIncarnations(); len(u) != 1 || u[0].Node != "n3" || u[0].Store != 777 || u[0].Conflicting {
-		t.Fatalf("got unsettled %+v, want n3 with store 777, not conflicting", u)
+
+	u := c.m.UnsettledIncarnations()
+	if len(u) != 1 || u[0].Node != "n3" {
+		t.Fatalf("got unsettled %+v, want only n3", u)
+	}
+	if u[0].Store != 777 {
+		t.Fatalf("got the unsettled store %d, want 777", u[0].Store)
+	}
+	if u[0].Conflicting {
+		t.Fatalf("got unsettled %+v, want it not conflicting", u[0])
 	}
 	c.mustReject(AcceptIncarnation{Node: "n3", Store: 777, Incarnation: newIncarnation(6, 66), AcceptedIncarnation: newIncarnation(5, 55)}, ErrMapFrozen)
 
@@ -139,8 +147,16 @@ func TestRecoverMapAddsUnknownNode(t *testing.T) {
 	}
 	c.recoverMap()
 	c.mustApply(r)
-	if n, ok := c.m.Map().Node("n4"); !ok || n.Incarnation() != newIncarnation(6, 66) || n.HTTPAddr == "" {
-		t.Errorf("got %+v, want incarnation 6 with its addresses", n)
+
+	n, ok := c.m.Map().Node("n4")
+	if !ok {
+		t.Fatal("n4 is not in the map")
+	}
+	if got, want := n.Incarnation(), newIncarnation(6, 66); got != want {
+		t.Errorf("got incarnation %v, want %v", got, want)
+	}
+	if n.HTTPAddr == "" {
+		t.Error("n4 has no HTTP address")
 	}
 }
 
@@ -279,8 +295,12 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 			r.Node.PeerAddr = "other:7071"
 			r.SilentIncarnation = r.AcceptedIncarnation
 			c.mustReject(r, ErrOnlyReplica)
-			if u := c.m.UnsettledIncarnations(); len(u) != 1 || !u[0].AddressChanged || u[0].PeerAddr != "other:7071" {
+			u := c.m.UnsettledIncarnations()
+			if len(u) != 1 || !u[0].AddressChanged {
 				t.Fatalf("got unsettled %+v, want one with a changed address", u)
+			}
+			if u[0].PeerAddr != "other:7071" {
+				t.Fatalf("got the unsettled address %q, want other:7071", u[0].PeerAddr)
 			}
 			c.wantPartition(test.was)
 

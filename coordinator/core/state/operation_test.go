@@ -31,8 +31,14 @@ func TestRetriedOperationReturnsFirstResult(t *testing.T) {
 	c := threeReplicas(t, 4)
 	drain := AdminCommand{ID: "a", Fingerprint: 1, Command: SetMembership{Node: "n4", Membership: partition.Draining}, Node: "n4"}
 	first := c.mustApplyAdmin(drain)
-	if first.Rejected != "" || first.Membership != partition.Draining || first.Version != c.m.Map().Version {
-		t.Errorf("got %+v, want n4 draining", first)
+	if first.Rejected != "" {
+		t.Errorf("got the rejection %q, want none", first.Rejected)
+	}
+	if first.Membership != partition.Draining {
+		t.Errorf("got membership %v, want draining", first.Membership)
+	}
+	if want := c.m.Map().Version; first.Version != want {
+		t.Errorf("got version %d, want %d", first.Version, want)
 	}
 
 	c.mustApplyAdmin(AdminCommand{ID: "b", Command: SetMembership{Node: "n4"}, Node: "n4"})
@@ -43,8 +49,14 @@ func TestRetriedOperationReturnsFirstResult(t *testing.T) {
 	c.m = restored
 
 	before := c.m.Map()
-	if again := c.mustApplyAdmin(drain); again != first || c.m.Map() != before || membershipOf(c, "n4") != partition.Active {
-		t.Errorf("got %+v with n4 %v, want %+v with n4 active", again, membershipOf(c, "n4"), first)
+	if again := c.mustApplyAdmin(drain); again != first {
+		t.Errorf("retried: got %+v, want %+v", again, first)
+	}
+	if c.m.Map() != before {
+		t.Error("the retried command changed the map")
+	}
+	if got := membershipOf(c, "n4"); got != partition.Active {
+		t.Errorf("retried: n4 is %v, want active", got)
 	}
 
 	drain.Fingerprint++

@@ -39,8 +39,17 @@ func TestRBACPolicyHasItsOwnVersion(t *testing.T) {
 
 	c.mustApply(setUser("ci"))
 	second := c.m.RBACPolicy()
-	if c.m.Map() != before || second.Version != c.index || len(second.Users) != 1 || len(first.Users) != 0 {
-		t.Errorf("got %+v after %+v, want one more user in version %d, and the same map", second, first, c.index)
+	if c.m.Map() != before {
+		t.Error("a change of the RBAC policy changed the map")
+	}
+	if second.Version != c.index {
+		t.Errorf("after the change: got version %d, want %d", second.Version, c.index)
+	}
+	if len(second.Users) != 1 {
+		t.Errorf("after the change: got users %+v, want one", second.Users)
+	}
+	if len(first.Users) != 0 {
+		t.Errorf("got users %+v in the earlier policy, want none", first.Users)
 	}
 
 	c.mustReject(ChangeRBACPolicy{Change: access.SetUser{User: access.User{Name: "ci", Role: "typo"}}}, access.ErrUnknownRole)
@@ -49,8 +58,14 @@ func TestRBACPolicyHasItsOwnVersion(t *testing.T) {
 	}
 
 	restored, err := Restore(c.m.Snapshot())
-	if err != nil || restored.RBACPolicy().Version != second.Version || len(restored.RBACPolicy().Users) != 1 {
-		t.Errorf("restored: got %+v, %v, want %+v", restored.RBACPolicy(), err, second)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := restored.RBACPolicy().Version; got != second.Version {
+		t.Errorf("restored: got version %d, want %d", got, second.Version)
+	}
+	if got := restored.RBACPolicy().Users; len(got) != 1 {
+		t.Errorf("restored: got users %+v, want one", got)
 	}
 }
 
@@ -166,8 +181,14 @@ func TestCertificatesAreRevokedWhileMapIsFrozen(t *testing.T) {
 		}
 
 		got := c.m.RBACPolicy()
-		if got.Version <= newer.Version || !got.IsRevoked("node/n3", "") || len(got.Users) != len(newer.Users) {
-			t.Errorf("%s: got %+v, want the users of %+v, and the revocation", name, got, newer)
+		if got.Version <= newer.Version {
+			t.Errorf("%s: got version %d, want more than %d", name, got.Version, newer.Version)
+		}
+		if !got.IsRevoked("node/n3", "") {
+			t.Errorf("%s: the newer policy has undone the revocation", name)
+		}
+		if len(got.Users) != len(newer.Users) {
+			t.Errorf("%s: got users %+v, want %+v", name, got.Users, newer.Users)
 		}
 		if name == "with a key" && !got.HasSignature(access.SigningKey{1}) {
 			t.Errorf("%s: the policy has no valid signature", name)
@@ -282,8 +303,14 @@ func TestIssuersAndLimitsAtEarlierClusterVersion(t *testing.T) {
 			t.Fatal(r.Err)
 		}
 		m, err = Restore(m.Snapshot())
-		if err != nil || m.RBACPolicy().Version != newer.Version || !m.RBACPolicy().HasSignature(access.SigningKey{1}) {
-			t.Errorf("%+v did not survive a snapshot: %v", change, err)
+		if err != nil {
+			t.Fatalf("%+v: restore the snapshot: %v", change, err)
+		}
+		if got := m.RBACPolicy().Version; got != newer.Version {
+			t.Errorf("%+v: got version %d after a snapshot, want %d", change, got, newer.Version)
+		}
+		if !m.RBACPolicy().HasSignature(access.SigningKey{1}) {
+			t.Errorf("%+v: the policy has no valid signature after a snapshot", change)
 		}
 	}
 }

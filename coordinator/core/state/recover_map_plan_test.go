@@ -41,8 +41,16 @@ func TestRecoverMapWithTwoConfigurationsOfOneEpoch(t *testing.T) {
 		if p := h.recoverMap(); !strings.Contains(p.Partitions[0].MayLose, "two histories") {
 			t.Errorf("got possible loss %q, want two histories", p.Partitions[0].MayLose)
 		}
-		if at := h.partition(0); at.Primary != "" || len(at.Replicas) > 0 || len(at.Learners) != 3 {
-			t.Errorf("got %+v, want three learners", at)
+
+		at := h.partition(0)
+		if at.Primary != "" {
+			t.Errorf("got primary %q, want none", at.Primary)
+		}
+		if len(at.Replicas) > 0 {
+			t.Errorf("got in-sync replicas %v, want none", at.Replicas)
+		}
+		if len(at.Learners) != 3 {
+			t.Errorf("got learners %v, want three", at.Learners)
 		}
 	})
 }

@@ -30,9 +30,18 @@ func TestRecoverMapPlacesPartitionWithoutReplicas(t *testing.T) {
 	if p.Partitions[0].MayLose != "" || !strings.Contains(p.Partitions[1].MayLose, "all data") {
 		t.Errorf("got possible losses %q and %q, want none and all data", p.Partitions[0].MayLose, p.Partitions[1].MayLose)
 	}
-	if at := h.partition(1); at.Primary != "" || len(at.Replicas) > 0 || len(at.Learners) != 1 || at.Learners[0].Node != "n1" {
-		t.Errorf("got %+v, want only a learner on n1", at)
+
+	at := h.partition(1)
+	if at.Primary != "" {
+		t.Errorf("partition 1: got primary %q, want none", at.Primary)
 	}
+	if len(at.Replicas) > 0 {
+		t.Errorf("partition 1: got in-sync replicas %v, want none", at.Replicas)
+	}
+	if len(at.Learners) != 1 || at.Learners[0].Node != "n1" {
+		t.Errorf("partition 1: got learners %v, want only one on n1", at.Learners)
+	}
+
 	h.mustApply(UnsafeRecoverPartition{Partition: 1, Node: "n1", Lineage: 9, Epoch: h.partition(1).Epoch})
 }
 

@@ -140,8 +140,14 @@ func TestRecoverMapContinuesFromAdoptedConfiguration(t *testing.T) {
 
 	p := h.recoverMap()
 	h.wantPartition("1048578 n2 [n2 n3] [n1] [] []")
-	if at := h.partition(0); at.Lineage != 7 || h.m.Map().Version <= later.Version || p.Partitions[0].MayLose != "" {
-		t.Errorf("got version %d, %+v and %+v, want a version above %d, lineage 7 and no loss", h.m.Map().Version, at, p.Partitions[0], later.Version)
+	if got := h.partition(0).Lineage; got != 7 {
+		t.Errorf("got lineage %d, want 7", got)
+	}
+	if got := h.m.Map().Version; got <= later.Version {
+		t.Errorf("got version %d, want one above %d", got, later.Version)
+	}
+	if got := p.Partitions[0].MayLose; got != "" {
+		t.Errorf("got possible loss %q, want none", got)
 	}
 	if n, _ := h.m.Map().Node("n2"); n.IncarnationNumber != 2 {
 		t.Errorf("got n2 with incarnation %d, want 2, which has reported", n.IncarnationNumber)
@@ -271,8 +277,16 @@ func TestRecoverMapUsesReportedNodes(t *testing.T) {
 	h.recoverMap()
 	h.wantPartition("1048580 n1 [n1 n2 n4] [] [] []")
 	for i := range 4 {
-		if n, known := h.m.Map().Node(node(i + 1).ID); !known || n.IncarnationNumber != 2 || n.Membership != partition.Active {
-			t.Errorf("got %+v, want an active node with incarnation 2", n)
+		id := node(i + 1).ID
+		n, known := h.m.Map().Node(id)
+		if !known {
+			t.Fatalf("%s is not in the map", id)
+		}
+		if n.IncarnationNumber != 2 {
+			t.Errorf("%s: got incarnation %d, want 2", id, n.IncarnationNumber)
+		}
+		if n.Membership != partition.Active {
+			t.Errorf("%s is %v, want active", id, n.Membership)
 		}
 	}
 }
@@ -382,8 +396,12 @@ func TestReportsOfRevokedNodesDoNotCount(t *testing.T) {
 	}
 
 	h.recoverMap("n3")
-	if at := h.partition(0); len(at.Replicas) != 2 || at.Primary == "n3" || at.Primary == "" {
-		t.Errorf("got %+v, want the replicas on n1 and n2", at)
+	at := h.partition(0)
+	if len(at.Replicas) != 2 {
+		t.Errorf("got replicas %v, want those on n1 and n2", at.Replicas)
+	}
+	if at.Primary == "n3" || at.Primary == "" {
+		t.Errorf("got primary %q, want n1 or n2", at.Primary)
 	}
 }
 

@@ -107,8 +107,12 @@ func TestRegisterSpreadsPrimaries(t *testing.T) {
 	list[4].Primary = "n2"
 	c.mustApply(PlacePartitions{list})
 	c.mustApply(c.nextIncarnation(1, "n1", "n2", "n3"))
-	if got := c.m.Map().PrimaryCounts(); got["n1"] != 0 || got["n2"] > 3 || got["n3"] > 3 {
-		t.Errorf("got primaries %v, want at most 3 on n2 and n3, and none on n1", got)
+	got := c.m.Map().PrimaryCounts()
+	if got["n1"] != 0 {
+		t.Errorf("got %d primaries on n1, want none", got["n1"])
+	}
+	if got["n2"] > 3 || got["n3"] > 3 {
+		t.Errorf("got primaries %v, want at most 3 each on n2 and n3", got)
 	}
 }
 

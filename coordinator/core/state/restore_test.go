@@ -97,9 +97,15 @@ func TestUnsafeRecoveryRestartsRestore(t *testing.T) {
 	c.mustApply(restoreStep("1", "writing", 5, ""))
 	c.mustApply(UnsafeRecoverPartition{Node: "n3", Lineage: 77, Epoch: c.m.Map().Partitions[0].Epoch})
 	r := c.m.Map().Restore
-	if r.Partitions != 0 || r.Admits("") || r.Admits("1") {
-		t.Errorf("got %+v, want a new restore without progress", r)
+	if r.Partitions != 0 {
+		t.Errorf("got %d restored partitions, want none", r.Partitions)
 	}
+	for _, id := range []string{"", "1"} {
+		if r.Admits(id) {
+			t.Errorf("%+v admits requests with the restore ID %q, want them rejected", r, id)
+		}
+	}
+
 	c.mustReject(restoreStep("1", "writing", 6, ""), ErrStale)
 	c.mustReject(restoreStep("1", "complete", 8, ""), ErrStale)
 	c.mustApply(restoreStep(r.ID, "complete", 8, ""))

@@ -24,15 +24,25 @@ func TestMarkedRestoreFreezesMap(t *testing.T) {
 		h.apply(reportOf(later, i, false))
 	}
 	p, err := h.m.PlanRecovery(nil)
-	if err != nil || len(p.MissingNodes) != 1 || p.MissingNodes[0] != "n1" {
-		t.Fatalf("got missing %v, %v, want n1, which is silent", p.MissingNodes, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(p.MissingNodes) != 1 || p.MissingNodes[0] != "n1" {
+		t.Fatalf("got missing %v, want n1, which is silent", p.MissingNodes)
 	}
 	h.mustReject(RecoverMap{ReportsRevision: p.ReportsRevision}, ErrReportsMissing)
 
 	h.apply(reportOf(later, 1, false))
 	h.recoverMap()
-	if c := h.partition(0); c.Primary != "n1" || c.InSync("n3") || c.Epoch <= 2 {
-		t.Errorf("got %+v, want primary n1 without n3", c)
+	c := h.partition(0)
+	if c.Primary != "n1" {
+		t.Errorf("got primary %q, want n1", c.Primary)
+	}
+	if c.InSync("n3") {
+		t.Errorf("got in-sync replicas %v, want none on n3", c.Replicas)
+	}
+	if c.Epoch <= 2 {
+		t.Errorf("got epoch %d, want one above 2", c.Epoch)
 	}
 }
 
@@ -90,8 +100,14 @@ func TestReportsFromBeforeRestoreAreDropped(t *testing.T) {
 
 	h.mustApply(ReportRestore{LastEntry: RaftPosition{2, h.index}, Term: 3})
 	p, err := h.m.PlanRecovery(nil)
-	if err != nil || len(p.MissingNodes) != 3 || p.Version <= 1<<30 {
-		t.Fatalf("got missing %v, version %d, %v, want all three nodes and a version above %d", p.MissingNodes, p.Version, err, 1<<30)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(p.MissingNodes) != 3 {
+		t.Fatalf("got missing %v, want all three nodes", p.MissingNodes)
+	}
+	if p.Version <= 1<<30 {
+		t.Fatalf("got version %d, want one above %d", p.Version, 1<<30)
 	}
 
 	for i := range 3 {

@@ -81,9 +81,18 @@ func TestNextNodeOfStandbyFencesTheLastOne(t *testing.T) {
 	c.mustReject(late, ErrStale)
 
 	m, err := before.Apply(partition.NewDelta(before, c.m.Map()))
-	if err != nil || m.StandbyNode() != "n2" || m.Admits("a") || m.Admits("") || !m.Admits("b") {
-		t.Fatalf("got %+v, %v", m, err)
+	if err != nil {
+		t.Fatal(err)
 	}
+	if got := m.StandbyNode(); got != "n2" {
+		t.Fatalf("got standby node %q, want n2", got)
+	}
+	for id, want := range map[string]bool{"a": false, "": false, "b": true} {
+		if got := m.Admits(id); got != want {
+			t.Fatalf("the map admits the restore ID %q: got %t, want %t", id, got, want)
+		}
+	}
+
 	old := before.Partitions[0]
 	next := m.Partitions[0]
 	if !old.Epoch.IsFencedBy(next.Epoch) || old.Lineage != next.Lineage {
@@ -227,8 +236,14 @@ func TestPassiveClusterStaysClosedAfterMapRecovery(t *testing.T) {
 		recovery := &txn{old: c.m.Map(), bookkeeping: &c.m.bookkeeping, settings: &stored}
 		recovery.recoverRestore()
 		m := recovery.commit()
-		if !m.BlocksClients() || stored.Revision == 0 || stored.FormatVersion() != partition.ClusterVersion4 {
-			t.Fatalf("got %+v from %+v", m.Restore, stored)
+		if !m.BlocksClients() {
+			t.Fatalf("got the restore %+v from %+v, want one that blocks clients", m.Restore, stored)
+		}
+		if stored.Revision == 0 {
+			t.Fatalf("got revision 0 in the stored settings %+v, want a later one", stored)
+		}
+		if got := stored.FormatVersion(); got != partition.ClusterVersion4 {
+			t.Fatalf("got format version %d of the stored settings, want %d", got, partition.ClusterVersion4)
 		}
 
 		c.m.current.Store(m)

@@ -293,9 +293,13 @@ func TestEncodingHasFieldsOfItsClusterVersion(t *testing.T) {
 		t.Errorf("at the first cluster version: got %x, want %x", got, want)
 	}
 	got, err := decode[struct{ List []newer }](Append(Begin(partition.TrialClusterVersion), value))
-	if err != nil || len(got.List) != 2 || len(got.List[0].Added) != 1 {
-		t.Errorf("at the trial cluster version: got %+v, %v, want the added field", got, err)
+	if err != nil {
+		t.Fatalf("at the trial cluster version: %v", err)
 	}
+	if len(got.List) != 2 || len(got.List[0].Added) != 1 {
+		t.Errorf("at the trial cluster version: got %+v, want two elements, the first with the added field", got)
+	}
+
 	if _, err := decode[sample](Append(Begin(partition.TrialClusterVersion+1), fullSample)); !errors.As(err, new(*partition.ClusterVersionError)) {
 		t.Errorf("at an unknown cluster version: got %v, want a ClusterVersionError", err)
 	}
