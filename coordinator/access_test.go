@@ -178,9 +178,12 @@ func TestRBACPolicyChangeWaitsForNodes(t *testing.T) {
 
 		for _, id := range g.IDs {
 			result := changePolicy(t, g.Coordinator(id), "/v1/users/ci-"+id, `{"role":"viewer"}`)
+			if len(result.MissingNodes) > 0 {
+				t.Errorf("%s: got the missing nodes %v, want none", id, result.MissingNodes)
+			}
 			for _, s := range []*policyStore{&n1, &n2} {
-				if got := s.newest(); len(result.MissingNodes) > 0 || got == nil || got.Version != result.Version {
-					t.Errorf("%s: got %+v, and a node with %+v, want the same version and no missing node", id, result, got)
+				if got := s.newest(); got == nil || got.Version != result.Version {
+					t.Errorf("%s: got a node with the policy %+v, want version %d", id, got, result.Version)
 				}
 			}
 		}
@@ -239,9 +242,15 @@ func TestRBACCommands(t *testing.T) {
 			{"/v1/tokens/none/revoke", ``, "rejected", "not found", 409},
 		} {
 			var p problem
-			if status := requestAsAdmin(t, leader, http.MethodPost, test.path, test.body, &p); status != test.status ||
-				p.Code != test.code || !strings.Contains(p.Detail, test.detail) {
-				t.Errorf("%s %s: got %d %+v, want %d %s with %q", test.path, test.body, status, p, test.status, test.code, test.detail)
+			status := requestAsAdmin(t, leader, http.MethodPost, test.path, test.body, &p)
+			if status != test.status {
+				t.Errorf("%s %s: got status %d, want %d: %+v", test.path, test.body, status, test.status, p)
+			}
+			if p.Code != test.code {
+				t.Errorf("%s %s: got code %q, want %q", test.path, test.body, p.Code, test.code)
+			}
+			if !strings.Contains(p.Detail, test.detail) {
+				t.Errorf("%s %s: got detail %q, want %q in it", test.path, test.body, p.Detail, test.detail)
 			}
 		}
 
@@ -356,8 +365,14 @@ func TestRBACCommandsNeedAuthorization(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, leader := startUnreplicatedGroup(t)
 		got := sendCommand(t, leader, "op-1", "/v1/users/ci", `{"role":"admin"}`)
-		if got.status != http.StatusConflict || got.operation != "op-1" || !strings.Contains(got.Detail, "authorization is off") {
-			t.Errorf("got %+v, want 409 for op-1 because authorization is off", got)
+		if got.status != http.StatusConflict {
+			t.Errorf("got status %d, want 409", got.status)
+		}
+		if got.operation != "op-1" {
+			t.Errorf("got operation %q, want op-1", got.operation)
+		}
+		if want := "authorization is off"; !strings.Contains(got.Detail, want) {
+			t.Errorf("got detail %q, want %q in it", got.Detail, want)
 		}
 	})
 }

@@ -138,9 +138,13 @@ func TestCloseWhileDiskHangs(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		defer cancel()
 		err = c.Close(ctx)
-		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "write Raft's log") ||
-			!strings.Contains(err.Error(), config.DataDir+" stays in use") {
-			t.Errorf("got error %v, want one that says what hangs and what is left", err)
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got error %v, want context.DeadlineExceeded", err)
+		}
+		for _, part := range []string{"write Raft's log", config.DataDir + " stays in use"} {
+			if err == nil || !strings.Contains(err.Error(), part) {
+				t.Errorf("got error %v, want %q in it", err, part)
+			}
 		}
 
 		wantFreeAddrs(t, config)
@@ -175,8 +179,13 @@ func TestStartWhileDiskHangs(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
 		_, err := coordinator.Start(ctx, config)
-		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "start Raft") || !strings.Contains(err.Error(), "stays in use") {
-			t.Errorf("got error %v, want one that says what hangs and what is left", err)
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got error %v, want context.DeadlineExceeded", err)
+		}
+		for _, part := range []string{"start Raft", "stays in use"} {
+			if err == nil || !strings.Contains(err.Error(), part) {
+				t.Errorf("got error %v, want %q in it", err, part)
+			}
 		}
 
 		disk.Repair()

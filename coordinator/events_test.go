@@ -65,9 +65,14 @@ func TestEventsOfFailover(t *testing.T) {
 
 		g.Pause("n2")
 		failover := waitEvent(t, leader, "kind=failover&node=n2", "a new primary")
-		if took := time.Duration(failover.Took); took < time.Second || took > 2*time.Second ||
-			len(failover.Partitions) != primaries || time.Since(failover.Time) > time.Second {
-			t.Errorf("got %+v, want %d partitions just now, after 1 to 2 s", failover, primaries)
+		if took := time.Duration(failover.Took); took < time.Second || took > 2*time.Second {
+			t.Errorf("the failover took %v, want 1 to 2 s", took)
+		}
+		if got := len(failover.Partitions); got != primaries {
+			t.Errorf("got %d partitions in the failover, want %d", got, primaries)
+		}
+		if age := time.Since(failover.Time); age > time.Second {
+			t.Errorf("the failover was %v ago, want at most 1 s", age)
 		}
 		if e := waitEvent(t, leader, "kind=node&node=n2", "Suspected: no heartbeat"); e.Code != "node-down" || e.ID > failover.ID {
 			t.Errorf("got %+v, want the code node-down, before the failover", e)
@@ -174,8 +179,11 @@ func TestEventOfOutage(t *testing.T) {
 		pass(8 * time.Second)
 		g.Start()
 		e := waitEvent(t, g.Leader(), "kind=coordinator", "had no leader")
-		if took := time.Duration(e.Took); e.Code != "no-leader" || took < 8*time.Second || took > 12*time.Second {
-			t.Errorf("got %+v, want the code no-leader, and 8 to 12 s", e)
+		if e.Code != "no-leader" {
+			t.Errorf("got code %q, want no-leader", e.Code)
+		}
+		if took := time.Duration(e.Took); took < 8*time.Second || took > 12*time.Second {
+			t.Errorf("the outage took %v, want 8 to 12 s", took)
 		}
 	})
 }
@@ -210,8 +218,12 @@ func TestEventOfWrongSettings(t *testing.T) {
 		}
 		waitEvent(t, leader, "node=n2", "Rejected: the store belongs to another node")
 
-		if got := rejected(); len(got) != 1 || got[0].Name != "n2" || countCode(eventsAt(t, leader, ""), "wrong-settings") != 2 {
-			t.Errorf("got %+v and events %+v, want only n2 rejected now, and two events", got, eventsAt(t, leader, "kind=setting"))
+		if got := rejected(); len(got) != 1 || got[0].Name != "n2" {
+			t.Errorf("got the rejected processes %+v, want only n2", got)
+		}
+		events := eventsAt(t, leader, "")
+		if n := countCode(events, "wrong-settings"); n != 2 {
+			t.Errorf("got %d events with the code wrong-settings, want 2: %+v", n, events)
 		}
 	})
 }

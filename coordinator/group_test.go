@@ -322,8 +322,14 @@ func TestDifferentSettingsAtFirstStart(t *testing.T) {
 			different = g.Coordinator("c1")
 		}
 		<-different.Done()
-		if err := different.Err(); err == nil || !strings.Contains(err.Error(), "16") || !strings.Contains(err.Error(), "8") {
-			t.Errorf("got error %v, want one with 8 and 16", err)
+		err := different.Err()
+		if err == nil {
+			t.Fatal("got no error, want one about the different settings")
+		}
+		for _, part := range []string{"16", "8"} {
+			if !strings.Contains(err.Error(), part) {
+				t.Errorf("got error %v, want %q in it", err, part)
+			}
 		}
 	})
 }

@@ -99,10 +99,22 @@ func checkCluster(t *testing.T, g *coordinatortest.Group, c, leader *coordinator
 	})
 	var cluster mapjson.Cluster
 	request(t, c, http.MethodGet, "/v1/cluster", "", &cluster)
-	if cluster.Leader != leader.ID() || len(cluster.Coordinators) != 3 ||
-		cluster.Application != "holdfast" || cluster.ID == "" || cluster.Settings.Partitions != 4 {
-		t.Errorf("/v1/cluster: got %+v, want leader %s, 3 coordinators and 4 partitions", cluster, leader.ID())
+	if cluster.Leader != leader.ID() {
+		t.Errorf("/v1/cluster: got leader %q, want %q", cluster.Leader, leader.ID())
 	}
+	if len(cluster.Coordinators) != 3 {
+		t.Errorf("/v1/cluster: got coordinators %+v, want 3", cluster.Coordinators)
+	}
+	if cluster.Application != "holdfast" {
+		t.Errorf("/v1/cluster: got application %q, want holdfast", cluster.Application)
+	}
+	if cluster.ID == "" {
+		t.Error("/v1/cluster: got no cluster ID")
+	}
+	if cluster.Settings.Partitions != 4 {
+		t.Errorf("/v1/cluster: got %d partitions, want 4", cluster.Settings.Partitions)
+	}
+
 	for _, v := range cluster.Coordinators {
 		if want := g.Coordinator(v.ID).HTTPAddr(); (v.State == "leader") != (v.ID == leader.ID()) || v.HTTPAddr != want {
 			t.Errorf("/v1/cluster: got %+v, want HTTP address %s and leader %s", v, want, leader.ID())
@@ -115,8 +127,14 @@ func checkLocate(t *testing.T, c *coordinator.Coordinator) {
 	for path, key := range map[string]string{"a%2Fb/%7Bc%7D": "a/b/{c}", "%FF%FE": "\xff\xfe"} {
 		var location mapjson.Location
 		request(t, c, http.MethodGet, "/v1/locate/"+path, "", &location)
-		if want := partition.Of([]byte(key), 4); string(location.Bytes()) != key || location.Partition != want || location.Primary != "n1" {
-			t.Errorf("/v1/locate/%s: got %+v, want key %q in %v on n1", path, location, key, want)
+		if got := string(location.Bytes()); got != key {
+			t.Errorf("/v1/locate/%s: got key %q, want %q", path, got, key)
+		}
+		if want := partition.Of([]byte(key), 4); location.Partition != want {
+			t.Errorf("/v1/locate/%s: got %v, want %v", path, location.Partition, want)
+		}
+		if location.Primary != "n1" {
+			t.Errorf("/v1/locate/%s: got primary %q, want n1", path, location.Primary)
 		}
 	}
 }
@@ -164,8 +182,15 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 			{"POST", "/v1/moves/cancel", `{"partitions":[-1]}`, "bad-request", 400},
 		} {
 			var p problem
-			if status := request(t, leader, test.method, test.path, test.body, &p); status != test.status || p.Code != test.code || p.Status != test.status {
-				t.Errorf("%s %s %s: got %d %+v, want %d %s", test.method, test.path, test.body, status, p, test.status, test.code)
+			name := test.method + " " + test.path + " " + test.body
+			if status := request(t, leader, test.method, test.path, test.body, &p); status != test.status {
+				t.Errorf("%s: got status %d, want %d: %+v", name, status, test.status, p)
+			}
+			if p.Code != test.code {
+				t.Errorf("%s: got code %q, want %q", name, p.Code, test.code)
+			}
+			if p.Status != test.status {
+				t.Errorf("%s: got status %d in the body, want %d", name, p.Status, test.status)
 			}
 		}
 
@@ -253,9 +278,14 @@ func TestRoutesAreGuarded(t *testing.T) {
 			}
 
 			r, p := send(http.MethodPatch, path, "")
-			if r.StatusCode != http.StatusMethodNotAllowed || p.Code != "method-not-allowed" ||
-				!slices.Contains(strings.Split(r.Header.Get("Allow"), ", "), method) {
-				t.Errorf("PATCH %s: got %d %+v with Allow %q, want 405 with %s", path, r.StatusCode, p, r.Header.Get("Allow"), method)
+			if r.StatusCode != http.StatusMethodNotAllowed {
+				t.Errorf("PATCH %s: got status %d, want 405", path, r.StatusCode)
+			}
+			if p.Code != "method-not-allowed" {
+				t.Errorf("PATCH %s: got code %q, want method-not-allowed", path, p.Code)
+			}
+			if allow := r.Header.Get("Allow"); !slices.Contains(strings.Split(allow, ", "), method) {
+				t.Errorf("PATCH %s: got Allow %q, want %s in it", path, allow, method)
 			}
 
 			if r, p := send(method, path, "evil.example"); r.StatusCode != http.StatusMisdirectedRequest || p.Code != "host-not-allowed" {

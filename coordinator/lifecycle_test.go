@@ -17,9 +17,12 @@ func TestPanicOfGoroutineStopsCoordinator(t *testing.T) {
 	}
 	c.scope.Go(func() { panic("a bug") })
 	<-c.Done()
-	if err := c.Err(); err == nil || !strings.Contains(err.Error(), "a bug") || !strings.Contains(err.Error(), "lifecycle_test.go") {
-		t.Errorf("got error %v, want the panic with its place", err)
+	for _, part := range []string{"a bug", "lifecycle_test.go"} {
+		if err := c.Err(); err == nil || !strings.Contains(err.Error(), part) {
+			t.Errorf("got error %v, want %q in it", err, part)
+		}
 	}
+
 	if err := c.Close(context.Background()); err != nil {
 		t.Error(err)
 	}

@@ -58,8 +58,14 @@ func TestCommandAppliedAfterTimeout(t *testing.T) {
 		isolate(g, leader.ID())
 		begin := time.Now()
 		o := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain?timeout=150ms", "")
-		if o.status != http.StatusGatewayTimeout || o.Code != "outcome-unknown" || o.operation != "drain-1" {
-			t.Fatalf("got %+v, want 504 outcome-unknown of drain-1", o)
+		if o.status != http.StatusGatewayTimeout {
+			t.Fatalf("got status %d, want 504: %+v", o.status, o)
+		}
+		if o.Code != "outcome-unknown" {
+			t.Fatalf("got code %q, want outcome-unknown", o.Code)
+		}
+		if o.operation != "drain-1" {
+			t.Fatalf("got operation %q, want drain-1", o.operation)
 		}
 		wantQuick(t, begin)
 		wantMembership(t, leader, partition.Active)
@@ -67,8 +73,17 @@ func TestCommandAppliedAfterTimeout(t *testing.T) {
 		g.Heal()
 		coordinatortest.Eventually(t, "the drain to be applied", func() bool { return membershipOf(leader, "n4") == partition.Draining })
 		first := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain", "")
-		if first.status != http.StatusOK || first.Membership != partition.Draining || !first.Done || first.AdminResult.Operation != "drain-1" {
-			t.Errorf("got %+v, want the result of drain-1", first)
+		if first.status != http.StatusOK {
+			t.Errorf("after the drain: got status %d, want 200: %+v", first.status, first)
+		}
+		if first.Membership != partition.Draining {
+			t.Errorf("after the drain: got membership %v, want draining", first.Membership)
+		}
+		if !first.Done {
+			t.Error("after the drain: the result is not done")
+		}
+		if got := first.AdminResult.Operation; got != "drain-1" {
+			t.Errorf("after the drain: got operation %q, want drain-1", got)
 		}
 
 		if o := sendCommand(t, leader, "", "/v1/nodes/n4/undrain", ""); o.status != http.StatusOK || o.operation == "" {
@@ -207,9 +222,17 @@ func TestConcurrentCommandsAreBothApplied(t *testing.T) {
 			wg.Wait()
 
 			n, _ := leader.Map().Node("n4")
-			if drain.status != http.StatusOK || setWeight.status != http.StatusOK || n.Membership != partition.Draining || n.Weight != weight {
-				t.Fatalf("got status %d and %d, n4 %v with weight %v; want 200 and 200, draining with weight %v",
-					drain.status, setWeight.status, n.Membership, n.Weight, weight)
+			if drain.status != http.StatusOK {
+				t.Fatalf("round %d: got status %d for the drain, want 200", i, drain.status)
+			}
+			if setWeight.status != http.StatusOK {
+				t.Fatalf("round %d: got status %d for the weight, want 200", i, setWeight.status)
+			}
+			if n.Membership != partition.Draining {
+				t.Fatalf("round %d: n4 is %v, want draining", i, n.Membership)
+			}
+			if n.Weight != weight {
+				t.Fatalf("round %d: got weight %v, want %v", i, n.Weight, weight)
 			}
 		}
 	})
@@ -265,8 +288,17 @@ func TestRemovalIsForPreviewedIncarnation(t *testing.T) {
 		n4 := join(t, g, 4, 1)
 
 		preview := sendCommand(t, leader, "remove-1", "/v1/nodes/n4/remove", `{"lost": true}`)
-		if preview.status != http.StatusOK || preview.Done || preview.Incarnation != 1 || preview.MayLose == "" {
-			t.Fatalf("got %+v, want a preview for incarnation 1", preview)
+		if preview.status != http.StatusOK {
+			t.Fatalf("preview: got status %d, want 200: %+v", preview.status, preview)
+		}
+		if preview.Done {
+			t.Fatal("the removal is done, want only a preview")
+		}
+		if preview.Incarnation != 1 {
+			t.Fatalf("preview: got incarnation %d, want 1", preview.Incarnation)
+		}
+		if preview.MayLose == "" {
+			t.Fatal("the preview does not say what may be lost")
 		}
 
 		_ = n4.Close(t.Context())

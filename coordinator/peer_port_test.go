@@ -14,9 +14,16 @@ func TestSlotsForOperators(t *testing.T) {
 	for c.takeSlot(protocol.Register{}) {
 		taken++
 	}
-	if taken != maxNodeRequests || !c.takeSlot(protocol.ChangeRBACPolicyRequest{}) || c.takeSlot(protocol.ProposeChanges{}) {
-		t.Errorf("got %d requests of nodes, want %d, and room for a command", taken, maxNodeRequests)
+	if taken != maxNodeRequests {
+		t.Errorf("got %d requests of nodes, want %d", taken, maxNodeRequests)
 	}
+	if !c.takeSlot(protocol.ChangeRBACPolicyRequest{}) {
+		t.Error("the requests of nodes leave no slot for a command")
+	}
+	if c.takeSlot(protocol.ProposeChanges{}) {
+		t.Error("a proposal got a slot beyond the limit for nodes")
+	}
+
 	for c.takeSlot(protocol.AdminRequest{}) {
 		taken++
 	}

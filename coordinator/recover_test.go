@@ -53,8 +53,14 @@ func TestRecoverPartitions(t *testing.T) {
 		coordinatortest.Eventually(t, "n2 to be suspected", func() bool {
 			return request(t, follower, http.MethodPost, "/v1/recover", `{"partition":0}`, &r) == http.StatusOK
 		})
-		if !r.Done || r.Node != "n1" || r.MayLose != "nothing" {
-			t.Errorf("recover: got %+v, want n1 without loss", r)
+		if !r.Done {
+			t.Error("recover: the result is not done")
+		}
+		if r.Node != "n1" {
+			t.Errorf("recover: got node %q, want n1", r.Node)
+		}
+		if r.MayLose != "nothing" {
+			t.Errorf("recover: got possible loss %q, want nothing", r.MayLose)
 		}
 		coordinatortest.Eventually(t, "n1 to be primary of partition 0", func() bool { return back.Map().Partitions[0].Primary == "n1" })
 
@@ -79,9 +85,18 @@ func checkUnsafeRecovery(t *testing.T, c *coordinator.Coordinator, n1 *cluster.C
 	t.Helper()
 	before := n1.Map().Partitions[1]
 	var r coordinator.PartitionRecovery
-	if status := request(t, c, http.MethodPost, "/v1/unsafe-recover", `{"partition":1,"node":"n1"}`, &r); status != http.StatusOK ||
-		r.Done || r.MayLose == "" || r.Next == "" {
-		t.Errorf("recover partition --allow-data-loss: got %d %+v, want a preview", status, r)
+	status := request(t, c, http.MethodPost, "/v1/unsafe-recover", `{"partition":1,"node":"n1"}`, &r)
+	if status != http.StatusOK {
+		t.Errorf("preview of the unsafe recovery: got status %d, want 200", status)
+	}
+	if r.Done {
+		t.Error("the unsafe recovery is done, want only a preview")
+	}
+	if r.MayLose == "" {
+		t.Error("the preview does not say what may be lost")
+	}
+	if r.Next == "" {
+		t.Error("the preview does not name the next step")
 	}
 
 	if status := request(t, c, http.MethodPost, "/v1/unsafe-recover", `{"partition":1,"node":"n1","confirm":true}`, &r); status != http.StatusOK || !r.Done {
@@ -108,8 +123,15 @@ func checkOverrides(t *testing.T, c *coordinator.Coordinator) {
 		} `json:"overrides"`
 	}
 	request(t, c, http.MethodGet, "/v1/overrides", "", &recorded)
-	if o := recorded.Overrides; len(o) != 2 || o[0].Unsafe || !o[1].Unsafe {
-		t.Errorf("/v1/overrides: got %+v, want a safe and an unsafe recovery", o)
+	o := recorded.Overrides
+	if len(o) != 2 {
+		t.Fatalf("/v1/overrides: got %+v, want 2 overrides", o)
+	}
+	if o[0].Unsafe {
+		t.Errorf("/v1/overrides: got %+v first, want a safe recovery", o[0])
+	}
+	if !o[1].Unsafe {
+		t.Errorf("/v1/overrides: got %+v second, want an unsafe recovery", o[1])
 	}
 }
 

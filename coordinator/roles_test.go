@@ -178,8 +178,15 @@ func TestRejectionDoesNotNameCluster(t *testing.T) {
 
 		select {
 		case err := <-failed:
-			if own := g.Leader().Map().ClusterID; own == "" || !strings.Contains(err.Error(), "another cluster") || strings.Contains(err.Error(), own) {
-				t.Errorf("got error %v, want one about another cluster, without %q", err, own)
+			own := g.Leader().Map().ClusterID
+			if own == "" {
+				t.Fatal("the cluster has no ID")
+			}
+			if !strings.Contains(err.Error(), "another cluster") {
+				t.Errorf("got error %v, want one about another cluster", err)
+			}
+			if strings.Contains(err.Error(), own) {
+				t.Errorf("got error %v, want one without the cluster's ID %q", err, own)
 			}
 		case <-time.After(coordinatortest.Timeout):
 			t.Error("the connection was not rejected")

@@ -169,8 +169,10 @@ func TestDirectoryOfOtherClusterIsRejected(t *testing.T) {
 			t.Fatalf("the coordinator does not stop; Ready returns %v", c.Ready())
 		}
 
-		if err := c.Err(); err == nil || !strings.Contains(err.Error(), other.DataDir("c3")) || !strings.Contains(err.Error(), "c1, c2 belong to another one") {
-			t.Errorf("got error %v, want one that names the directory and the other coordinators", err)
+		for _, part := range []string{other.DataDir("c3"), "c1, c2 belong to another one"} {
+			if err := c.Err(); err == nil || !strings.Contains(err.Error(), part) {
+				t.Errorf("got error %v, want %q in it", err, part)
+			}
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package mapclient
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -87,7 +88,7 @@ func TestProposalReplacesQueuedOne(t *testing.T) {
 		c.ProposeNotify(partition.Change{Partition: 1}, func() { dropped = append(dropped, i) })
 	}
 	c.ProposeNotify(partition.Change{Partition: 2}, func() { dropped = append(dropped, 3) })
-	if len(dropped) != 2 || dropped[0] != 0 || dropped[1] != 1 {
+	if !slices.Equal(dropped, []int{0, 1}) {
 		t.Errorf("dropped proposals %v, want 0 and 1, which later ones replaced", dropped)
 	}
 }

@@ -22,8 +22,14 @@ func TestAdviceAboutNewerRBACPolicy(t *testing.T) {
 		{[]partition.NodeID{"n3", "n4"}, "of n4 may be forged", false},
 	} {
 		err := checkRBACPolicyChoice(&streams.RBACPolicyChoice{Policy: majority, From: []partition.NodeID{"n1", "n2"}, Newer: test.newer})
-		if err == nil || !strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "copy") != test.mayCopy {
-			t.Errorf("got %v, want %+v", err, test)
+		if err == nil {
+			t.Fatalf("newer on %v: got no error, want %q", test.newer, test.want)
+		}
+		if !strings.Contains(err.Error(), test.want) {
+			t.Errorf("newer on %v: got error %v, want %q in it", test.newer, err, test.want)
+		}
+		if strings.Contains(err.Error(), "copy") != test.mayCopy {
+			t.Errorf("newer on %v: got error %v, want the advice to copy: %t", test.newer, err, test.mayCopy)
 		}
 	}
 }

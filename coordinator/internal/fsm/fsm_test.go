@@ -94,8 +94,14 @@ func TestSnapshotRestoresMap(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := restored.Map()
-	if n, ok := m.Node("n1"); !ok || n.Store != 5 || m.Version != 4 || m.ClusterID != "c" {
-		t.Errorf("got %+v, want version 4 of cluster c with n1 on store 5", m)
+	if n, ok := m.Node("n1"); !ok || n.Store != 5 {
+		t.Errorf("got nodes %+v, want n1 on store 5", m.Nodes)
+	}
+	if m.Version != 4 {
+		t.Errorf("got version %d, want 4", m.Version)
+	}
+	if m.ClusterID != "c" {
+		t.Errorf("got cluster %q, want c", m.ClusterID)
 	}
 
 	if err := restored.Restore(io.NopCloser(strings.NewReader("nonsense"))); err == nil {
@@ -109,8 +115,11 @@ func TestPanicStopsCoordinator(t *testing.T) {
 	var stopped error
 	f := New(func(err error) { stopped = err }, func(*access.Policy) {})
 	f.mu.machine = nil
-	if r := applyEntry(t, f, 3, createCluster); r.Err == nil || stopped == nil || !strings.Contains(stopped.Error(), "panic") {
-		t.Errorf("got result %+v and error %v, want the panic", r, stopped)
+	if r := applyEntry(t, f, 3, createCluster); r.Err == nil {
+		t.Errorf("got result %+v, want an error", r)
+	}
+	if stopped == nil || !strings.Contains(stopped.Error(), "panic") {
+		t.Errorf("the coordinator stopped with error %v, want the panic", stopped)
 	}
 	if _, err := f.Snapshot(); err == nil {
 		t.Error("after the panic: got a snapshot, want an error")

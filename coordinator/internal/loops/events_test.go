@@ -30,8 +30,12 @@ func TestSurveyTrustsOnlyPrimaryAboutLearner(t *testing.T) {
 		{Kind: state.LearnerPaused, Partition: 1, Learner: "n2"}, {Kind: state.LearnerPaused, Partition: 1, Learner: "n7"},
 		{Kind: state.LearnerPaused, Partition: 9, Learner: "n2"}, {Kind: state.NodeDown}, {Kind: state.ProcessRejected},
 	}}, nil)
-	if c := v.conditions[conditionKey{state.LearnerPaused, "n2"}]; len(v.conditions) != 1 || c == nil || len(c.Partitions) != 1 {
-		t.Errorf("got %+v, want only the learner on n2", v.conditions)
+	c := v.conditions[conditionKey{state.LearnerPaused, "n2"}]
+	if len(v.conditions) != 1 || c == nil {
+		t.Fatalf("got conditions %+v, want only the learner on n2", v.conditions)
+	}
+	if len(c.Partitions) != 1 {
+		t.Errorf("got partitions %v, want one", c.Partitions)
 	}
 }
 
@@ -41,9 +45,16 @@ func TestNewLeaderDoesNotRepeatStuckMove(t *testing.T) {
 	stuck := surveyOf(liveness.Report{}, map[partition.ID]string{1: "no progress"})
 	free := surveyOf(liveness.Report{}, nil)
 	first, _ := newRecorder(1, 0).reconcile(0, state.EventState{}, stuck)
-	if len(first.Begun) != 1 || first.Begun[0].Kind != state.MoveStuck || first.Begun[0].Subject != "n2" {
-		t.Fatalf("got %+v, want a stuck move to n2", first)
+	if len(first.Begun) != 1 {
+		t.Fatalf("got the new conditions %+v, want one", first.Begun)
 	}
+	if got := first.Begun[0].Kind; got != state.MoveStuck {
+		t.Fatalf("got a condition of the kind %v, want MoveStuck", got)
+	}
+	if got := first.Begun[0].Subject; got != "n2" {
+		t.Fatalf("got a stuck move to %q, want n2", got)
+	}
+
 	r := newRecorder(2, 0)
 	recorded := state.EventState{Conditions: first.Begun}
 	for i, v := range []*survey{free, free, stuck, stuck, free} {

@@ -59,11 +59,18 @@ func TestDirectoryHasClusterVersionBeforeItsData(t *testing.T) {
 			if err := errors.Join(errRecord, d.lock.Unlock()); err != nil {
 				t.Fatal(err)
 			}
-			if isStored != isKnown || (err == nil) != isKnown ||
-				(record.ClusterVersionMark == partition.TrialClusterVersion.Mark()) != isKnown ||
-				(d.scope.Err() == nil) != isKnown {
-				t.Errorf("%s with %q: got stored %v, error %v, %+v in the directory, and the stop %v",
-					name, data, isStored, err, record.ClusterVersionMark, d.scope.Err())
+
+			if isStored != isKnown {
+				t.Errorf("%s with %q: got stored %t, want %t", name, data, isStored, isKnown)
+			}
+			if (err == nil) != isKnown {
+				t.Errorf("%s with %q: got error %v, want success: %t", name, data, err, isKnown)
+			}
+			if mark := record.ClusterVersionMark; (mark == partition.TrialClusterVersion.Mark()) != isKnown {
+				t.Errorf("%s with %q: got %+v in the directory, want the trial version: %t", name, data, mark, isKnown)
+			}
+			if stop := d.scope.Err(); (stop == nil) != isKnown {
+				t.Errorf("%s with %q: got the stop %v, want a stop: %t", name, data, stop, !isKnown)
 			}
 
 			d.scope.Stop(t.Context(), nil)

@@ -95,9 +95,18 @@ func TestDecideGroup(t *testing.T) {
 					t.Errorf("%s: got address %s, want %s", g.ID, g.Addr, initial[g.ID])
 				}
 			}
-			if !slices.Equal(stores, test.want) || !slices.Equal(got.missing, test.missing) ||
-				got.awaitsOperator != (test.waits || test.emptied) || got.isEmptied != test.emptied {
-				t.Errorf("got %+v, want stores %v, missing %v, waiting %v", got, test.want, test.missing, test.waits)
+			if !slices.Equal(stores, test.want) {
+				t.Errorf("got stores %v, want %v", stores, test.want)
+			}
+
+			if !slices.Equal(got.missing, test.missing) {
+				t.Errorf("got missing %v, want %v", got.missing, test.missing)
+			}
+			if want := test.waits || test.emptied; got.awaitsOperator != want {
+				t.Errorf("awaits an operator: got %t, want %t", got.awaitsOperator, want)
+			}
+			if got.isEmptied != test.emptied {
+				t.Errorf("is emptied: got %t, want %t", got.isEmptied, test.emptied)
 			}
 		})
 	}

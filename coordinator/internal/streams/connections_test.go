@@ -52,8 +52,14 @@ func TestHintsReachTheirIncarnation(t *testing.T) {
 
 	r.forward(sender.handshake, hintsTo(receiver))
 	r.forward(sender.handshake, hintsTo(follower))
-	if len(receiver.sent) != 1 || receiver.sent[0].From != sender.handshake.NodeIncarnation() || len(other.sent)+len(follower.sent) > 0 {
-		t.Errorf("n2 got %+v, its other incarnation %+v, a follower %+v; want one hint from n1 for n2 only", receiver.sent, other.sent, follower.sent)
+	if len(receiver.sent) != 1 || receiver.sent[0].From != sender.handshake.NodeIncarnation() {
+		t.Errorf("n2 got %+v, want one hint from n1", receiver.sent)
+	}
+	if len(other.sent) > 0 {
+		t.Errorf("another incarnation of n2 got %+v, want no hints", other.sent)
+	}
+	if len(follower.sent) > 0 {
+		t.Errorf("a follower got %+v, want no hints", follower.sent)
 	}
 
 	// The node connects again before its old connection closes.

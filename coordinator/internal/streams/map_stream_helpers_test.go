@@ -134,8 +134,14 @@ func (r *reader) wantReceived(snapshots, deltas int) {
 	})
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.snapshots != snapshots || r.deltas != deltas || r.closed {
-		r.t.Errorf("got %d snapshots and %d deltas, closed: %v; want %d and %d, open", r.snapshots, r.deltas, r.closed, snapshots, deltas)
+	if r.snapshots != snapshots {
+		r.t.Errorf("got %d snapshots, want %d", r.snapshots, snapshots)
+	}
+	if r.deltas != deltas {
+		r.t.Errorf("got %d deltas, want %d", r.deltas, deltas)
+	}
+	if r.closed {
+		r.t.Error("the connection is closed, want it open")
 	}
 }
 

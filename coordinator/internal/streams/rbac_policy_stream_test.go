@@ -105,8 +105,11 @@ func TestRBACPolicyStream(t *testing.T) {
 		check("same version", same)
 		check("older version", old, 5)
 		check("newer version", newer)
-		if _, asked := newer.received(); len(asked) == 0 || asked[0] != 5 || s.nodeAheadOf(5) != "n3" {
+		if _, asked := newer.received(); len(asked) == 0 || asked[0] != 5 {
 			t.Errorf("a node with a newer policy: got asked with %v, want 5", asked)
+		}
+		if got := s.nodeAheadOf(5); got != "n3" {
+			t.Errorf("got %q as the node ahead of version 5, want n3", got)
 		}
 		s.remove(newer)
 

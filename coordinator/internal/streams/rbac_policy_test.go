@@ -57,8 +57,11 @@ func TestChooseRBACPolicy(t *testing.T) {
 		}
 
 		got, from := o.choose(test.counted)
-		if (got == nil) != (test.want == nil) || (got != nil && got.Version != test.want.Version) || !slices.Equal(from, test.from) {
-			t.Errorf("%s: got %+v from %v, want %+v from %v", name, got, from, test.want, test.from)
+		if (got == nil) != (test.want == nil) || (got != nil && got.Version != test.want.Version) {
+			t.Errorf("%s: got the policy %+v, want %+v", name, got, test.want)
+		}
+		if !slices.Equal(from, test.from) {
+			t.Errorf("%s: got a policy from %v, want one from %v", name, from, test.from)
 		}
 	}
 }
