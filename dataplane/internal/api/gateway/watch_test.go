@@ -207,12 +207,16 @@ func TestWatchEvents(t *testing.T) {
 				t.Errorf("got %s, want %s", got, test.want)
 			}
 
-			var with, without map[string][]map[string]any
-			if json.Unmarshal([]byte(got), &with) == nil && json.Unmarshal([]byte(withoutValues.line()), &without) == nil {
-				delete(with["events"][0], "value")
-				if !reflect.DeepEqual(with, without) {
-					t.Errorf("without values: got %v, want %v", without, with)
-				}
+			var with, without struct{ Events []map[string]any }
+			if err := json.Unmarshal([]byte(got), &with); err != nil {
+				t.Fatalf("%v in %s", err, got)
+			}
+			if err := json.Unmarshal([]byte(withoutValues.line()), &without); err != nil {
+				t.Fatalf("without values: %v", err)
+			}
+			delete(with.Events[0], "value")
+			if !reflect.DeepEqual(with, without) {
+				t.Errorf("without values: got %v, want %v", without.Events, with.Events)
 			}
 		}
 	})
