@@ -106,10 +106,12 @@ func TestBrokenForwardHasUnknownOutcome(t *testing.T) {
 		g := startGroupWithNodes(t, 4)
 		leader := g.Leader()
 		follower := g.Coordinator(others(g, leader.ID())[0])
+
 		g.Network.Cut(leader.ID(), follower.ID()) // in this direction only
 		if o := sendCommand(t, follower, "drain-1", "/v1/nodes/n4/drain?timeout=500ms", ""); o.status != http.StatusGatewayTimeout {
 			t.Errorf("got %+v, want 504", o)
 		}
+
 		g.Heal()
 		waitForDrain(t, follower, "drain-1")
 	})
@@ -121,12 +123,14 @@ func TestForwardedRequestKeepsTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupWithNodes(t, 4, slowElections)
 		leader := g.Leader()
+
+		// The isolated leader still leads but cannot commit, so only their timeouts end the requests below.
 		isolate(g, leader.ID())
+
 		other := g.IDs[0]
 		if other == leader.ID() {
 			other = g.IDs[1]
 		}
-
 		node := protocol.Handshake{Role: protocol.RoleNode, Name: "n9", Store: 9}
 		register := protocol.Encode(protocol.Register{Node: partition.Node{ID: "n9", Store: 9, PeerAddr: "n9:1", HTTPAddr: "n9:2", Weight: 100}})
 		drain := protocol.Encode(protocol.AdminRequest{Action: protocol.ActionDrain, Node: "n4", Operation: "drain-1"})
@@ -171,6 +175,7 @@ func TestDeposedLeaderReportsUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupWithNodes(t, 4)
 		leader := g.Leader()
+
 		isolate(g, leader.ID())
 		o := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain?timeout=1500ms", "")
 		if leader.Leading() {
@@ -179,6 +184,7 @@ func TestDeposedLeaderReportsUnknownOutcome(t *testing.T) {
 		if o.status != http.StatusGatewayTimeout {
 			t.Errorf("got %+v, want 504", o)
 		}
+
 		g.Heal()
 		waitForDrain(t, leader, "drain-1")
 	})
@@ -191,15 +197,18 @@ func TestCommandWithoutLeaderIsNeverApplied(t *testing.T) {
 		remaining := g.Leader()
 		g.Stop(others(g, remaining.ID())...)
 		coordinatortest.Eventually(t, remaining.ID()+" to step down", func() bool { return !remaining.Leading() })
+
 		begin := time.Now()
 		if o := sendCommand(t, remaining, "drain-1", "/v1/nodes/n4/drain?timeout=200ms", ""); o.status != http.StatusServiceUnavailable ||
 			o.Code != "unavailable" {
 			t.Errorf("got %+v, want 503 unavailable", o)
 		}
 		wantQuick(t, begin)
+
+		// If the drain were in the log, it would be applied before a later command.
 		g.Start(others(g, remaining.ID())...)
 		leader := g.Leader()
-		sendCommand(t, leader, "", "/v1/nodes/n4/weight", `{"weight": 2}`) // a later command is applied
+		sendCommand(t, leader, "", "/v1/nodes/n4/weight", `{"weight": 2}`)
 		wantMembership(t, leader, partition.Active)
 	})
 }
@@ -268,6 +277,7 @@ func TestRejectionIsRecorded(t *testing.T) {
 			t.Errorf("n3 is %v, want active", got)
 		}
 
+		// A malformed operation ID or query is rejected too, as a bad request.
 		for _, bad := range []struct{ operation, query string }{
 			{"a b", ""}, {strings.Repeat("x", 65), ""}, {"", "?timeout=0s"}, {"", "?timeout=2m"}, {"", "?timeout=soon"}, {"", "?wait=1s"},
 		} {

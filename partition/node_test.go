@@ -31,6 +31,7 @@ func TestIsSuperseded(t *testing.T) {
 	t.Parallel()
 	const store = 7
 	self := Node{ID: "n1", Store: store, IncarnationNumber: 3, IncarnationID: 5}
+	// named returns a map of the given version, in which n1 has the given store and incarnation number.
 	named := func(version uint64, store StoreID, incarnation uint64) *Map {
 		return &Map{Version: version, Nodes: []Node{{ID: "n1", Store: store, IncarnationNumber: incarnation, IncarnationID: 5}}}
 	}

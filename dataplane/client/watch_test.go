@@ -115,6 +115,7 @@ func (f *follower) take(e *client.Event) error {
 			return fmt.Errorf("synced with cursor %q: %w", e.Cursor, err)
 		}
 	case client.EventPut, client.EventDelete:
+		// The changes of a transaction share a sequence, so the last sequence may repeat.
 		last := &f.seen[e.Partition]
 		if !f.isSynced || (int(e.Sequence) != *last && int(e.Sequence) != *last+1) {
 			return fmt.Errorf("got change %d of partition %d after change %d", e.Sequence, e.Partition, *last)
@@ -129,7 +130,8 @@ func (f *follower) take(e *client.Event) error {
 	return nil
 }
 
-// A watch shows every change once, whatever its streams do.
+// Whatever its streams do, a watch shows each partition's changes in order, skips none without a resync, and ends
+// with the node's contents.
 func TestWatchHidesFailures(t *testing.T) {
 	t.Parallel()
 	resyncs := 0

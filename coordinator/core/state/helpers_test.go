@@ -116,8 +116,9 @@ func (c *cluster) partition(id partition.ID) *partition.Configuration {
 	return cur
 }
 
-// wantPartition compares partition 0 with "epoch primary [in sync] [learners] [eligible]
-// [unavailable]".
+// wantPartition compares partition 0 with "epoch primary [in sync] [learners] [eligible] [unavailable]".
+// A missing primary leaves two spaces: "5  [] [n1 n2] [] [n3]" is epoch 5 without a primary or in-sync replicas,
+// with the learners n1 and n2, and with an unavailable replica on n3.
 func (c *cluster) wantPartition(want string) {
 	c.t.Helper()
 	p := c.partition(0)

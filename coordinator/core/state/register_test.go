@@ -12,6 +12,7 @@ func TestRegisterRaisesEpochs(t *testing.T) {
 	c := threeReplicas(t, 3)
 	c.mustApply(c.nextIncarnation(2))
 	c.wantPartition("2 n1 [n1 n2 n3] [] [] []")
+
 	before := c.m.Map()
 	again := c.nextIncarnation(2)
 	again.Node.IncarnationNumber--
@@ -20,6 +21,7 @@ func TestRegisterRaisesEpochs(t *testing.T) {
 	if c.m.Map() != before {
 		t.Error("the retried registration changed the map")
 	}
+
 	c.mustApply(c.changePartition("n1", 1, 2))
 	c.mustApply(c.nextIncarnation(3)) // as a learner
 	c.wantPartition("4 n1 [n1 n2] [n3] [] []")
@@ -51,6 +53,7 @@ func TestSetMetadata(t *testing.T) {
 	want("index")
 	c.wantPartition("1 n1 [n1 n2 n3] [] [] []")
 
+	// The next incarnation brings its own metadata, and counts revisions from the start.
 	late := set("late", 3)
 	next := c.nextIncarnation(2)
 	next.Node.Metadata = map[string]string{"role": "new"}
@@ -60,13 +63,16 @@ func TestSetMetadata(t *testing.T) {
 	want("new")
 	c.mustApply(set("newer", 1))
 	want("newer")
+
 	late.Node = "n9"
 	c.mustReject(late, ErrStale)
 
 	later := partition.Stamp{Version: 1 << 40, History: 5}
 	c.mustApply(ReportForeignMap{Stamp: later})
 	c.mustReject(set("frozen", 2), ErrMapFrozen)
-	for i := 1; i <= 3; i++ { // each node reports what it has now
+
+	// Each node reports what it has now, and the recovery takes the metadata from those reports.
+	for i := 1; i <= 3; i++ {
 		n, _ := c.m.Map().Node(node(i).ID)
 		r := c.nextIncarnation(i)
 		r.Node = *n
@@ -77,7 +83,6 @@ func TestSetMetadata(t *testing.T) {
 		}
 		c.mustReject(r, ErrMapFrozen)
 	}
-
 	plan, err := c.m.PlanRecovery(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -106,6 +111,7 @@ func TestRegisterSpreadsPrimaries(t *testing.T) {
 	}
 	list[4].Primary = "n2"
 	c.mustApply(PlacePartitions{list})
+
 	c.mustApply(c.nextIncarnation(1, "n1", "n2", "n3"))
 	got := c.m.Map().PrimaryCounts()
 	if got["n1"] != 0 {
@@ -153,6 +159,7 @@ func TestInvalidRegistrationIsRejected(t *testing.T) {
 		})
 	}
 
+	// By contrast, the address of a node that is not live may be taken over.
 	t.Run("a known store at another address", func(t *testing.T) {
 		t.Parallel()
 		c := threeReplicas(t, 3)

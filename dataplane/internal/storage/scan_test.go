@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// A scan has the keys of its moment, whatever is written or flushed while it runs.
+// A scan returns the keys and values from when it began, flushed or not, although a key is written while it runs.
 func TestScanIsPointInTime(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
@@ -48,9 +48,9 @@ func TestScanIsPointInTime(t *testing.T) {
 			if err != nil {
 				rt.Fatal(err)
 			}
-
 			start := fmt.Sprintf("k%02d", rapid.IntRange(0, 30).Draw(rt, "start"))
 			maps.DeleteFunc(want, func(k, _ string) bool { return k < start })
+
 			var keys []string
 			for err := s.Seek([]byte(start)); ; err = s.Next() {
 				if err != nil {
@@ -81,8 +81,8 @@ func TestScanIsPointInTime(t *testing.T) {
 					values["k15"] = "later"
 				}
 			}
-
 			s.Close()
+
 			if !slices.Equal(keys, slices.Sorted(maps.Keys(want))) {
 				rt.Fatalf("got %q, want %q", keys, slices.Sorted(maps.Keys(want)))
 			}

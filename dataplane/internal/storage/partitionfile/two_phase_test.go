@@ -35,11 +35,11 @@ func TestLocksMatchPositionDuringFlush(t *testing.T) {
 	}{{strings.Repeat("z", 1<<16), 1}, {"z", 3}} { // bbolt rejects the long key, in the second step
 		b.Entries[2] = put(4, attempt.key, "")
 		b.Meta.Applied = b.Entries[2].Position
+
 		_, err := f.Write(&b, 1)
 		if m := f.Meta(); m.IsUnfinished() != (attempt.lock == 1) {
 			t.Fatalf("got %+v, %v", m, err)
 		}
-
 		u, err := f.Transactions()
 		if err != nil || len(u) != 1 {
 			t.Fatalf("got %v, %v; want only the lock of entry %d", u, err, attempt.lock)
@@ -53,12 +53,15 @@ func TestLocksMatchPositionDuringFlush(t *testing.T) {
 // Small buckets are inline, and together they split the list of buckets.
 func TestListOfBucketsWithSeveralLeaves(t *testing.T) {
 	t.Parallel()
+	// bbolt keeps a bucket inline up to a quarter of a page. The 150 bytes leave room for headers and other fields.
 	text := strings.Repeat(".", pageSize/4-150)
 	e := entry.NewTransaction(text, []entry.Entry{{Kind: entry.Put, Key: []byte(text), Expires: 1}})
 	e.Request = entry.RequestID{Origin: 1, Counter: 1}
 	e.Idempotency = &entry.Idempotency{}
 	e.Place(entry.Position{Sequence: 1, Epoch: 1}, 0)
 	f := newTestFile(t, e, prepare(2, text))
+
+	// The flags of a page follow its ID, which takes 8 bytes.
 	b := readFile(t, f.path)
 	if !slices.ContainsFunc(slices.Collect(slices.Chunk(b, pageSize)), func(page []byte) bool { return page[8] == branchPage }) {
 		t.Fatal("the file has no branch")
@@ -82,6 +85,9 @@ func TestListOfBucketsWithSeveralLeaves(t *testing.T) {
 func TestLayoutWithoutLocksIsRejected(t *testing.T) {
 	t.Parallel()
 	b := (&Meta{ClusterVersion: partition.FirstClusterVersion}).encode()
+
+	// Layout 2 lacked the sum of the two-phase records, the 8 bytes after the 8 of the layout. The last 4 bytes
+	// are the checksum, which is computed again.
 	at := bytes.LastIndex(b, binary.LittleEndian.AppendUint64(nil, fileLayout))
 	earlier := slices.Concat(b[:at], binary.LittleEndian.AppendUint64(nil, 2), b[at+16:len(b)-4])
 	if _, err := decodeMeta(disk.AppendChecksum(earlier, 0)); !errors.Is(err, disk.ErrUnsupportedFormat) {
