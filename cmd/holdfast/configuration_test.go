@@ -30,12 +30,14 @@ func TestConfigurationIsDocumented(t *testing.T) {
 		fmt.Fprintf(&b, "\n## holdfast %s\n", command)
 		writeFlagTables(&b, flagsOf(t, command))
 	}
+
 	const path = "../../docs/reference/configuration.md"
 	if *update {
 		if err := os.WriteFile(path, b.Bytes(), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if page, err := os.ReadFile(path); err != nil || !bytes.Equal(page, b.Bytes()) {
 		t.Errorf("docs/reference/configuration.md does not describe the flags (%v); run: go test ./cmd/holdfast -run Configuration -update", err)
 	}

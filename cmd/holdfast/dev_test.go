@@ -188,6 +188,7 @@ func TestDevClusterAcceptsSignedTokens(t *testing.T) {
 	c := &devCommand{Nodes: 1, DataDir: directory(t.TempDir()), Port: freePorts(t), RedisPort: freePorts(t), SignedTokens: true}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	guide := &watchedOutput{until: "Press Ctrl-C to stop.", shown: make(chan struct{})}
 	exited := make(chan error, 1)
 	go func() { exited <- c.Run(ctx, &terminal{out: guide, err: &bytes.Buffer{}}) }()
@@ -197,6 +198,7 @@ func TestDevClusterAcceptsSignedTokens(t *testing.T) {
 	case err := <-exited:
 		t.Fatalf("the cluster exited: %v", err)
 	}
+
 	find := func(pattern string) string {
 		return regexp.MustCompile(pattern).FindStringSubmatch(guide.text.String())[1]
 	}

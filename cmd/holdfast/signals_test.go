@@ -110,6 +110,7 @@ func TestDevDeletesItsDirectoryWhenItsTerminalCloses(t *testing.T) {
 	t.Parallel()
 	dev, out, errOut := startHoldfast(t, "dev", "--nodes", "1", "--redis-port", "0", "--port", strconv.Itoa(freePorts(t)))
 	readUntil(t, out, "Press Ctrl-C to stop.")
+
 	_ = out.Close()
 	_ = errOut.Close()
 	if err := dev.Process.Signal(syscall.SIGHUP); err != nil {
@@ -118,6 +119,7 @@ func TestDevDeletesItsDirectoryWhenItsTerminalCloses(t *testing.T) {
 	if err := dev.Wait(); err != nil {
 		t.Error(err)
 	}
+
 	parent := strings.TrimPrefix(dev.Env[len(dev.Env)-1], "TMPDIR=")
 	if left, err := os.ReadDir(parent); len(left) > 0 || err != nil {
 		t.Errorf("got %v, %v, want no files left", left, err)

@@ -163,8 +163,10 @@ func TestClusterFlagOverridesEnvironment(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", args, got, want)
 		}
 	}
+
 	t.Setenv("HOLDFAST_CLUSTER", "blog")
 	check("status", "[b:7070 b:7080] certs=user/blog.")
+
 	t.Setenv("HOLDFAST_SERVER", "127.0.0.1:7072")
 	t.Setenv("HOLDFAST_CERTS_DIR", "dev")
 	check("status", "[127.0.0.1:7072] certs=dev.")
@@ -174,14 +176,17 @@ func TestClusterFlagOverridesEnvironment(t *testing.T) {
 func TestCertCommandsFindTheUsersCA(t *testing.T) {
 	t.Parallel()
 	c := newComputer(t, "shop a")
+
 	if got := c.mustRun(t, "cert", "create-client", "anna", "--certs-dir", t.TempDir()); !strings.Contains(got, "holdfast://shop/client/anna") {
 		t.Errorf("got %q, want a certificate of shop", got)
 	}
+
 	c.mustRun(t, "bundle", "create", "blog", "b", "--out", c.root)
 	forBlog := []string{"cert", "create-client", "anna", "--certs-dir", t.TempDir(), "--cluster-name", "blog"}
 	if got := c.mustRun(t, forBlog...); !strings.Contains(got, "holdfast://blog/client/anna") {
 		t.Errorf("got %q, want a certificate of blog", got)
 	}
+
 	terminal, output := c.terminal("cert", "create-client", "anna", "--certs-dir", t.TempDir())
 	if code := runCommand(t.Context(), terminal, nil); code != exitUsage || !strings.Contains(output.String(), "choose one with --cluster-name") {
 		t.Errorf("got exit code %d: %s", code, output)

@@ -280,9 +280,12 @@ func TestInstallationOverwritesNothing(t *testing.T) {
 	namesake := newComputer(t)
 	namesake.create(Request{Hosts: threeHosts})
 	dir := t.TempDir()
+
 	wantRejected(t, dir, "needs an installed bundle", func() error { return c.read("shop-n1.tar").Renew(dir, nil) })
+
 	must(t, c.read("shop-n1.tar").Install(dir, nil))
 	must(t, os.Remove(filepath.Join(dir, "node/node.crt")), c.read("shop-n1.tar").Install(dir, nil)) // this is the retry after a crash
+
 	wantRejected(t, dir, "holdfast.yaml already exists", func() error { return c.read("shop-n2.tar").Install(dir, nil) })
 	wantRejected(t, dir, "use --renew", func() error { return c.read("renewed/shop-n1.tar").Install(dir, nil) })
 	wantRejected(t, dir, "the bundle is for holdfast://shop/node/n2", func() error { return c.read("shop-n2.tar").Renew(dir, nil) })
