@@ -260,6 +260,7 @@ func TestPolicySizeIsLimited(t *testing.T) {
 	if err := policy.Validate(); err != nil {
 		t.Errorf("8,000 tokens: got %v", err)
 	}
+
 	policy.Tokens = append(policy.Tokens, policy.Tokens...)
 	if err := policy.Validate(); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "delete some") {
 		t.Errorf("16,000 tokens: got %v, want %v", err, ErrInvalid)

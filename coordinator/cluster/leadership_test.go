@@ -296,11 +296,13 @@ func TestExhaustedSequencesNeedNewEpoch(t *testing.T) {
 	}
 	l.mu.lastSequence = 6<<sequenceBits - 2
 	last := write(t, c).Sequence
+
 	done := make(chan *Write)
 	go func() { done <- write(t, c) }()
 	if got := proposedReplicas(t, c); len(got) != 2 {
 		t.Errorf("proposed %v, want a new epoch with the same 2 replicas", got)
 	}
+
 	c.publish(mapAtEpoch(6, nil))
 	if w := <-done; w.Sequence <= last || w.Epoch != 6 {
 		t.Errorf("got sequence %d in epoch %d, want a higher one than %d in epoch 6", w.Sequence, w.Epoch, last)
@@ -314,6 +316,7 @@ func TestSequencesAreUnique(t *testing.T) {
 	c := newPrimary(t)
 	c.publish(mapAtEpoch(6, nil))
 	last := write(t, c).Sequence
+
 	c.publish(mapAtEpoch(5, nil)) // the coordinators were restored from a backup
 	l, err := c.leaderships.refresh(0)
 	if err != nil {

@@ -154,12 +154,14 @@ func TestAcceptNeedsLeaseInEphemeralCluster(t *testing.T) {
 	m.Settings.Ephemeral = true
 	c.publish(m)
 	p := partitionZero(t, c)
+
 	if err := c.Protocol().Accept(p, 6); !errors.Is(err, ErrNotReplica) || !errors.Is(err, ErrLeaseExpired) {
 		t.Errorf("without a lease: got %v, want %v", err, ErrLeaseExpired)
 	}
 	if err := c.Protocol().Accept(p, 5); !errors.Is(err, ErrStaleEpoch) || errors.Is(err, ErrNotReplica) {
 		t.Errorf("an old epoch without a lease: got %v, want %v", err, ErrStaleEpoch)
 	}
+
 	c.lease.extend(c.config.Clock())
 	if c.Protocol().Accept(p, 6) != nil {
 		t.Errorf("with a lease: got %v", c.Protocol().Accept(p, 6))

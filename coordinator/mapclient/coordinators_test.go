@@ -23,6 +23,7 @@ func TestStaleCoordinatorIsKnownByCode(t *testing.T) {
 	if stale == nil {
 		t.Fatal("the client accepts a coordinator of an earlier generation")
 	}
+
 	for rejection, want := range map[transport.RejectedError]bool{
 		{Code: transport.RejectCodeOf(stale), Reason: "reworded"}: false,
 		{Reason: stale.Error()}:                                   true,

@@ -16,6 +16,7 @@ func TestSecondKeyIsRejected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := decodeKey(slices.Concat(key, encodeCertificate(a.certificate))); err != nil {
 		t.Errorf("a key with its certificate: %v", err)
 	}

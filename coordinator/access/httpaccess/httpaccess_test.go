@@ -369,6 +369,7 @@ func TestAuditLog(t *testing.T) {
 		s.do("GET", "/kv/secret", "Bearer "+s.token)
 	}
 	s.Close()
+
 	lines := strings.Split(strings.TrimSpace(s.audited(t)[before:]), "\n")
 	if len(lines) != auditedDenials+1 {
 		t.Fatalf("got %d lines, want %d denials and a summary: %q", len(lines), auditedDenials, lines)

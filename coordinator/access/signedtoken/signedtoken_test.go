@@ -185,6 +185,7 @@ func TestParseKeys(t *testing.T) {
 			t.Errorf("got %v, %v, want %v", got, err, want)
 		}
 	}
+
 	for text, want := range map[string]string{
 		`{"jwks_uri":"x"}`:                                        "want a JSON Web Key Set",
 		string(keySet(unusable...)):                               "no signing key",

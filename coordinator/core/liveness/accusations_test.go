@@ -170,6 +170,7 @@ func TestPrimariesOfAccuserAreSpread(t *testing.T) {
 	t.Parallel()
 	w := newTestDetector(t, 3, 2, slices.Repeat([]string{"n1 n2 n3"}, 8)...)
 	w.mustStayIdle(3 * time.Second)
+
 	counts := map[partition.NodeID]int{}
 	for _, p := range w.m.Map().Partitions {
 		c := proposal("n1", "n1")

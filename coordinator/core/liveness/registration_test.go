@@ -220,12 +220,14 @@ func TestRestartedClusterKeepsPrimaries(t *testing.T) {
 	t.Parallel()
 	w := newTestDetector(t, 3, 2, "n1 n2 n3", "n2 n1 n3", "n3 n1 n2")
 	w.mustStayIdle(5 * time.Second)
+
 	nodes := []partition.NodeID{"n1", "n2", "n3"}
 	for _, id := range nodes {
 		w.silentNodes[id] = true
 	}
 	w.d = New(100 * time.Millisecond) // the coordinators restart too
 	w.mustStayIdle(250 * ms)
+
 	for _, id := range nodes {
 		w.silentNodes[id] = false
 		w.registerNext(id)

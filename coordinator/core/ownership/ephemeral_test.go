@@ -120,6 +120,7 @@ func TestLostPartitionsAreSpread(t *testing.T) {
 	lineage := uint32(0)
 	m.Partitions[5].Eligible = []partition.Replica{{Node: "n3", Store: 3}}
 	m.Partitions[4].Eligible = []partition.Replica{{Node: "n9", Store: 9}}
+
 	commands := l.LostPartitions(start, m, []partition.NodeID{"n1", "n2", "n3"}, func() uint32 { lineage++; return lineage })
 	if len(commands) != 2 || commands[0] != (state.Command(state.RecoverPartition{Partition: 5, Node: "n3", Epoch: 1})) {
 		t.Fatalf("got %+v, want partition-5 recovered on n3, and others placed", commands)
@@ -142,9 +143,11 @@ func TestEligibleReplicaNeedsOnlyALease(t *testing.T) {
 	lost := func(now time.Duration) []state.Command {
 		return l.LostPartitions(now, m, []partition.NodeID{"n1", "n3"}, func() uint32 { return 9 })
 	}
+
 	if got := lost(start); len(got) != 0 {
 		t.Errorf("got %+v, want to wait for n2", got)
 	}
+
 	l.Reply(start, m, nil, renewalOf("n2"))
 	if got := lost(start + tick); len(got) != 1 || got[0] != (state.Command(state.RecoverPartition{Partition: 1, Node: "n2", Epoch: 1})) {
 		t.Errorf("got %+v, want partition-1 recovered on n2", got)
@@ -162,6 +165,7 @@ func TestLostClusterWaitsForItsNodes(t *testing.T) {
 	lost := func(now time.Duration, live []partition.NodeID) int {
 		return len(l.LostPartitions(now, m, live, func() uint32 { return 9 }))
 	}
+
 	if lost(start, nil)+lost(start+time.Hour, two) != 0 {
 		t.Error("placed before all nodes are there")
 	}
@@ -179,15 +183,18 @@ func TestRegistrationBeginsLease(t *testing.T) {
 	l := newLessor(start)
 	m := ephemeralMap(1)
 	l.ExpiredNodes(start, m, nil)
+
 	if !l.Registered(start+Lease, m, &m.Nodes[0]) {
 		t.Error("a registered node has no lease")
 	}
+
 	if got := l.ExpiredNodes(start+Expiry, m, nil); len(got) != 2 {
 		t.Errorf("got %+v, want n2 and n3 expired", got)
 	}
 	if l.Registered(start+Expiry, m, &m.Nodes[1]) {
 		t.Error("a node may act after its removal was proposed")
 	}
+
 	m.Settings.Ephemeral = false
 	if !l.Registered(start+Expiry, m, &m.Nodes[1]) {
 		t.Error("a node of another cluster needs a lease")
@@ -201,10 +208,12 @@ func TestNodeLeaseBeginsAgainUnlessResigned(t *testing.T) {
 	if !l.IsValid(start+Lease-tick) || l.IsValid(start+Lease) {
 		t.Error("the lease does not last from the sending of the request")
 	}
+
 	l.Extend(start + Lease)
 	if !l.IsValid(start + Lease) {
 		t.Error("the lease does not begin again")
 	}
+
 	l.Resign()
 	l.Extend(start + Lease)
 	if l.IsValid(start + Lease) {

@@ -9,10 +9,12 @@ func TestEndOfOwnershipIsProposedAgain(t *testing.T) {
 	p.want(0)
 	r := p.holder.Renew(p.now)
 	p.reply(&r) // the reply is lost, so the session continues
+
 	p.now += Expiry
 	if p.expired() != 1 {
 		t.Fatal("the leader does not end the ownership")
 	}
+
 	if gained, _ := p.renew(); len(gained) != 0 {
 		t.Fatal("the leader lists an ownership that it has proposed to end")
 	}

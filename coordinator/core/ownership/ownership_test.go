@@ -122,6 +122,7 @@ func TestLeaseNeverRevives(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	o := p.own(0)
+
 	p.now += Lease - tick
 	r := p.holder.Renew(p.now)
 	a := p.reply(&r)
@@ -129,9 +130,11 @@ func TestLeaseNeverRevives(t *testing.T) {
 	if o.IsValid(p.now) {
 		t.Fatal("the ownership is valid after its lease")
 	}
+
 	if _, lost := p.holder.Take(p.now, &r, a); len(lost) != 1 || o.IsValid(p.now) {
 		t.Errorf("after a late reply: lost %v, valid %v, want the ownership lost", lost, o.IsValid(p.now))
 	}
+
 	o.lease.extend(p.now-2*tick, p.now+Lease) // by a goroutine that read the clock earlier
 	if o.IsValid(p.now) {
 		t.Error("the lease began again")
@@ -208,16 +211,19 @@ func TestReleaseIsRetriedUntilApplied(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	o := p.own(0)
+
 	p.holder.Release(o)
 	for range 2 { // no reply comes
 		if r := p.holder.Renew(p.now); len(r.Release) != 1 {
 			t.Fatalf("got %+v, want the release", r)
 		}
 	}
+
 	p.renew()
 	if !p.holder.IsIdle() || p.state.Owners()[0].Token != 0 {
 		t.Errorf("idle %v, owner %+v, want the partition free", p.holder.IsIdle(), p.state.Owners()[0])
 	}
+
 	if again := p.own(0); again.Token <= o.Token {
 		t.Errorf("got token %d after %d", again.Token, o.Token)
 	}
@@ -244,10 +250,12 @@ func TestNewProcessGrantsLater(t *testing.T) {
 	p.lessor = NewLessor(start + Expiry)
 	p.lessor.BecameLeader(start, 1, p.state.Owners())
 	p.want(0)
+
 	p.now += Expiry - tick
 	if gained, _ := p.renew(); len(gained) != 0 {
 		t.Error("a new coordinator grants a partition that may have an owner")
 	}
+
 	p.now += tick
 	if gained, _ := p.renew(); len(gained) != 1 {
 		t.Error("the partition is not granted after the wait")
@@ -261,6 +269,7 @@ func TestGrantOfEarlierLeaderBeginsNoOwnership(t *testing.T) {
 	p.want(0)
 	withoutReply := p.holder.Renew(p.now)
 	inBackup := p.reply(&withoutReply).Owned[0].Token
+
 	p.lessor = NewLessor(p.now + Expiry)
 	p.lessor.BecameLeader(p.now, 2, p.state.Owners())
 	for range 2 {
@@ -268,6 +277,7 @@ func TestGrantOfEarlierLeaderBeginsNoOwnership(t *testing.T) {
 			t.Fatalf("an ownership begins with token %d, while the lease of another owner may last", gained[0].Token)
 		}
 	}
+
 	p.now += Expiry
 	p.holder.Expire(p.now)
 	if o := p.own(0); o.Token <= inBackup {

@@ -180,6 +180,7 @@ func TestEveryFieldSurvives(t *testing.T) {
 			t.Errorf("%T:\n got %+v, %v\nwant %+v", want, got, err, want)
 		}
 	}
+
 	want := packtest.Filled(Handshake{})
 	if got, err := DecodeHandshake(want.Encode()); err != nil || got != want {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
@@ -263,6 +264,7 @@ func TestInvalidUTF8IsReplaced(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
+
 	if got, err := Decode(Encode(Keepalive{SuspectedNodes: []partition.NodeID{"n1", "\xff"}})); err != nil || got.(Keepalive).SuspectedNodes[1] != "\uFFFD" {
 		t.Errorf("got %+v, %v, want a replaced name", got, err)
 	}
@@ -276,6 +278,7 @@ func TestDeltaSizeDependsOnChange(t *testing.T) {
 		large.Partitions[i] = config
 		large.Partitions[i].ID = partition.ID(i)
 	}
+
 	next := large
 	next.Version++
 	next.Partitions = slices.Clone(large.Partitions)

@@ -25,6 +25,7 @@ func TestChunksMakeOneMessage(t *testing.T) {
 			t.Errorf("after a part of the message: got %v, %v, want nothing", got, err)
 		}
 	}
+
 	if got, err := c.Add(chunk(encoded, 20, len(encoded))); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}

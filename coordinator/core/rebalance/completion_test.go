@@ -84,11 +84,13 @@ func TestQueuedCopyIsNotStuck(t *testing.T) {
 	t.Parallel()
 	w := newStuckCluster(t)
 	first := w.m.Map().Moves[0].Partition
+
 	for i := range 30 {
 		w.health[nodeID(6)] = liveness.Health{State: liveness.Live, Learners: []liveness.Learner{{Partition: first, CopiedBytes: int64(i)}}}
 		w.run(time.Minute)
 	}
 	w.wantMoves(t, "after 30 min", 4)
+
 	w.health[nodeID(6)].Learners[0].CopiedBytes++
 	w.tick()
 	for _, v := range w.m.Map().Moves {
@@ -230,11 +232,13 @@ func TestWatchAvoidsNoNode(t *testing.T) {
 		ends.Moves = append(ends.Moves, state.MoveEnd{Partition: v.Partition, StartVersion: v.StartVersion, Cancel: true, Reason: "test"})
 	}
 	w.apply(ends)
+
 	w.r = New(DefaultReplaceAfter)
 	for range 11 * 60 {
 		w.now += time.Second
 		w.r.Watch(w.now, old, w.health)
 	}
+
 	w.run(5 * time.Second)
 	if len(w.m.Map().Moves) == 0 {
 		t.Error("got no moves to the node from the new leader, want some")
@@ -259,9 +263,11 @@ func TestMoveDoesNotWaitForLearnerOnFullNode(t *testing.T) {
 	r := func(i int) partition.Replica { return partition.Replica{Node: nodeID(i)} }
 	c := &partition.Configuration{MinInSync: 2, Primary: nodeID(1), Replicas: []partition.Replica{r(1), r(2)}, Learners: []partition.Replica{r(3)}}
 	v := &partition.Move{From: nodeID(1), To: nodeID(2)}
+
 	if reason := whyImpossible(m, c, v, w.health); reason != "" {
 		t.Errorf("with a live learner: got %q, want no reason to cancel", reason)
 	}
+
 	w.health[nodeID(3)] = liveness.Health{State: liveness.Live, DiskFull: true}
 	if whyImpossible(m, c, v, w.health) == "" {
 		t.Error("with a learner on a full node: got no reason, want one to cancel")
@@ -284,6 +290,7 @@ func TestStuckMovesAreReported(t *testing.T) {
 	if got := w.r.StuckMoves(w.m.Map(), w.health); len(got) != 0 {
 		t.Errorf("after 5 s: got %v, want none", got)
 	}
+
 	w.run(35 * time.Second)
 	got := w.r.StuckMoves(w.m.Map(), w.health)
 	for _, v := range w.m.Map().Moves {
@@ -291,6 +298,7 @@ func TestStuckMovesAreReported(t *testing.T) {
 			t.Errorf("%v after 40 s: got reason %q, want \"no progress for ...\"", v, got[v.Partition])
 		}
 	}
+
 	w.stuckNode = ""
 	w.run(time.Minute)
 	if got := w.r.StuckMoves(w.m.Map(), w.health); len(got) != 0 {

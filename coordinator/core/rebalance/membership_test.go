@@ -69,12 +69,14 @@ func TestPausedProcessReplacesNoNode(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t, 5, threeReplicas(16))
 	w.suspect(nodeID(1))
+
 	w.run(30 * time.Second)
 	w.now += time.Hour
 	w.run(10 * time.Second) // a node is replaced after a minute
 	if got := w.membership(nodeID(1)); got != partition.Active {
 		t.Errorf("after 40 s and a pause the node is %v, want active", got)
 	}
+
 	w.run(30 * time.Second)
 	if got := w.membership(nodeID(1)); got != partition.Replaced {
 		t.Errorf("after 70 s and a pause the node is %v, want replaced", got)

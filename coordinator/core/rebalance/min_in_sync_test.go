@@ -125,6 +125,7 @@ func TestLowerFactorWaitsForVerifiedPrimary(t *testing.T) {
 	w := newTestCluster(t, 3, threeReplicas(1))
 	w.primariesKeepOutgoing = true
 	w.changeSettings(partition.SettingsChange{ReplicationFactor: new(1)})
+
 	for _, unverified := range [][]partition.ID{{0}, nil} {
 		for id := range w.health {
 			w.health[id] = liveness.Health{State: liveness.Live, UnverifiedReplicas: unverified}
@@ -140,6 +141,7 @@ func TestOutgoingReplicaStaysWhileAllNodesAreDown(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t, 3, threeReplicas(1))
 	w.primariesKeepOutgoing = true
+
 	w.changeSettings(partition.SettingsChange{ReplicationFactor: new(2)})
 	for i := 0; len(w.m.Map().Moves) == 0; i++ {
 		if i == 60 {
@@ -147,6 +149,7 @@ func TestOutgoingReplicaStaysWhileAllNodesAreDown(t *testing.T) {
 		}
 		w.run(time.Second)
 	}
+
 	for id := range w.health {
 		w.health[id] = liveness.Health{State: liveness.Suspected}
 	}
@@ -190,6 +193,7 @@ func TestRemovesNeededReplica(t *testing.T) {
 		Replicas:  []partition.Replica{{Node: "n1"}, {Node: "n2"}, {Node: "n3"}},
 		Learners:  []partition.Replica{{Node: "n4"}},
 	}
+
 	for _, test := range []struct {
 		from, to partition.NodeID
 		want     bool

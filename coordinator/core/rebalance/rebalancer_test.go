@@ -40,6 +40,7 @@ func TestMoveToDeadNodeIsCancelled(t *testing.T) {
 	for len(w.m.Map().Moves) == 0 {
 		w.tick()
 	}
+
 	w.suspect(nodeID(4))
 	w.tick()
 	moves := w.m.Map().Moves
@@ -96,6 +97,7 @@ func TestRemovalOfTheLastReplicaIsCancelled(t *testing.T) {
 	if len(w.m.Map().Moves) != 1 {
 		t.Fatal("the move has not begun")
 	}
+
 	for _, command := range w.r.Tick(w.now, w.m.Map(), w.health) {
 		w.apply(command)
 	}

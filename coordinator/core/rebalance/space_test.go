@@ -69,6 +69,7 @@ func TestSmallDiskNeverFillsWhileDataGrows(t *testing.T) {
 	t.Parallel()
 	w := newDiskCluster(t, 6, threeReplicas(32))
 	w.disks[nodeID(1)] = 3000
+
 	for range 200 {
 		for i := range w.sizes {
 			w.sizes[i] += 3
@@ -78,6 +79,7 @@ func TestSmallDiskNeverFillsWhileDataGrows(t *testing.T) {
 			t.Fatalf("the disk is full after %v", w.now)
 		}
 	}
+
 	w.settle()
 	if left := w.replicaCount(nodeID(1)); left != 3 || w.copies != 13 {
 		t.Errorf("%d of 16 replicas are left after %d copies, want 3 after 13", left, w.copies)
@@ -123,12 +125,14 @@ func TestPartitionThatFitsNowhereIsNamed(t *testing.T) {
 	w := newDiskCluster(t, 2, partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1})
 	w.sizes[0] = 9500
 	w.settle()
+
 	w.disks[nodeID(1)] = 10_000
 	w.disks[nodeID(2)] = 10_000
 	w.settle()
 	if got, want := w.planState().Unplaced, []partition.Unplaced{{Bytes: 9500, Reason: "n01 is short of disk space"}}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
+
 	w.disks[nodeID(2)] = 20_000
 	w.settle()
 	if got := w.planState().Unplaced; len(got) > 0 || w.replicaCount(nodeID(1)) > 0 {
@@ -227,6 +231,7 @@ func TestNodeWithQuotaIsRefilledEverMoreRarely(t *testing.T) {
 	w := newDiskCluster(t, 6, threeReplicas(16))
 	w.hasQuota = nodeID(1)
 	w.disks[w.hasQuota] = 600
+
 	busyHours := 0
 	for range 100 {
 		before := w.copies

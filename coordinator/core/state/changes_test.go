@@ -14,12 +14,14 @@ func TestCreateCluster(t *testing.T) {
 	c.mustReject(RegisterNode{Node: node(1)}, ErrNoCluster)
 	c.mustReject(CreateCluster{ClusterID: "c", Settings: s}, ErrInvalid)
 	c.mustReject(CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{Partitions: 4}}, ErrInvalid)
+
 	c.mustApply(CreateCluster{ClusterID: "c", Application: "a", Settings: s})
 	before := c.m.Map()
 	c.mustApply(CreateCluster{ClusterID: "c", Application: "a", Settings: s})
 	if c.m.Map() != before {
 		t.Error("the retried command changed the map")
 	}
+
 	c.mustReject(CreateCluster{ClusterID: "d", Application: "a", Settings: s}, ErrClusterExists)
 	c.mustReject(CreateCluster{ClusterID: "c", Application: "b", Settings: s}, ErrClusterExists)
 }
@@ -54,6 +56,7 @@ func TestChangeIsCompareAndSet(t *testing.T) {
 	remove := c.changePartition("n1", 1, 2)
 	c.mustApply(remove)
 	c.wantPartition("2 n1 [n1 n2] [n3] [] []")
+
 	c.mustReject(remove, ErrStale)
 	r := c.apply(remove)
 	var stale *StaleError
@@ -136,6 +139,7 @@ func TestCommandRaisesEpochOnce(t *testing.T) {
 	second := c.changePartition("n1", 1, 3).Changes[0]
 	next := second
 	next.Epoch++
+
 	r := c.apply(ChangePartitions{[]partition.Change{first, second, next}})
 	for i, want := range []error{nil, ErrStale, ErrStale} {
 		if err := r.Partitions[i].Err; !errors.Is(err, want) {
@@ -374,6 +378,7 @@ func TestReplicasOutliveNewLineage(t *testing.T) {
 	old := c.m.Map()
 	c.mustApply(NewLineage{Mask: 8})
 	c.mustApply(NewLineage{Mask: 16})
+
 	was := old.Partitions[0]
 	for _, n := range old.Nodes {
 		r := RegisterNode{Node: n, AcceptedIncarnation: n.Incarnation(), Replicas: []partition.StoredReplica{{Epoch: was.Epoch, Lineage: was.Lineage}}}

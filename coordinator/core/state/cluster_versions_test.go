@@ -129,12 +129,14 @@ func TestProcessCountsUntilItIsRemoved(t *testing.T) {
 	old := node(4)
 	old.HighestClusterVersion = partition.FirstClusterVersion
 	c.mustApply(RegisterNode{Node: old})
+
 	if _, behind := c.m.Upgrade().Behind(c.m.Map()); !slices.Equal(behind, []string{"n4"}) {
 		t.Errorf("got %v behind, want n4", behind)
 	}
 	if _, err := c.m.Upgrade().Finish(c.m.Map()); err == nil || !strings.Contains(err.Error(), "n4") {
 		t.Errorf("finish: got %v, want an error that names n4", err)
 	}
+
 	c.mustApply(c.removeLostNode("n4"))
 	if got := c.finish().To.ClusterVersion; got != newClusterVersion+1 {
 		t.Errorf("after the removal: got cluster version %d, want %d", got, newClusterVersion+1)
@@ -152,10 +154,12 @@ func TestOldCoordinatorStopsWhenClusterVersionIsRaised(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := upgraded(t, newClusterVersion)
 	if r, err := c.m.ApplyEntry(1, c.index+1, 0, entry); err != nil || r.Operation.Rejected == "" {
 		t.Errorf("while a process is behind: got %+v, %v, want a rejection", r.Operation, err)
 	}
+
 	c = upgraded(t, newClusterVersion+1)
 	if _, err := c.m.ApplyEntry(1, c.index+1, 0, entry); !errors.Is(err, ErrUnknown) || !strings.Contains(err.Error(), "7.0.0") {
 		t.Errorf("got %v, want an error that names the version", err)
@@ -190,6 +194,7 @@ func TestRecoverMapTakesHighestClusterVersion(t *testing.T) {
 			t.Fatalf("n%d: got %v, want %v", i, got.Err, ErrMapFrozen)
 		}
 	}
+
 	c.mustApply(RecoverMap{ReportsRevision: c.m.FrozenMap().ReportsRevision})
 	if got := c.m.Map().ClusterVersion; got != newClusterVersion {
 		t.Errorf("got cluster version %d, want %d", got, newClusterVersion)
@@ -202,6 +207,7 @@ func TestRepeatedRegistrationAddsMachine(t *testing.T) {
 	c := threeReplicas(t, 3)
 	epoch := c.partition(0).Epoch
 	events := c.m.bookkeeping.Events
+
 	for _, machine := range []string{"m1", ""} { // a late copy of the first registration has none
 		again := RegisterNode{Node: node(1)}
 		again.Node.Machine = machine

@@ -197,6 +197,7 @@ func TestEveryFieldOfCommandSurvives(t *testing.T) {
 		c.Change = packtest.Filled(kind)
 		all = append(all, c, AdminCommand{ID: "a", Command: c})
 	}
+
 	for _, want := range all {
 		if got, err := Decode(encode(partition.LatestClusterVersion, want)); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%T:\n got %+v, %v\nwant %+v", want, got, err, want)

@@ -64,14 +64,17 @@ func TestNodeExpiresInItsTermOnly(t *testing.T) {
 	c := ephemeralCluster(t)
 	command := expire(1)
 	command.Term = 3
+
 	c.mustReject(WithTerm(command, 4), ErrStale)
 	other := command
 	other.Incarnation.ID++
 	c.mustReject(WithTerm(other, 3), ErrStale)
+
 	c.mustApply(WithTerm(command, 3))
 	if _, known := c.m.Map().Node("n1"); known {
 		t.Error("the map still has the node")
 	}
+
 	threeReplicas(t, 3).mustReject(expire(1), ErrInvalid)
 }
 
@@ -115,6 +118,7 @@ func TestExpiredIncarnationMayNotReturn(t *testing.T) {
 	c.mustApply(expire(1))
 	again := RegisterNode{Node: node(1), StartsEmpty: true, Stateless: true}
 	c.mustReject(again, ErrOldIncarnation)
+
 	for i := range 2 * maxExpiredNodes {
 		next := node(1000 + i)
 		c.mustApply(RegisterNode{Node: next, StartsEmpty: true, Stateless: true})

@@ -241,6 +241,7 @@ func TestEventIDsRiseOverRestore(t *testing.T) {
 	for i := range uint32(5) {
 		s.wantEvents(SetWeight{Node: "n1", Weight: partition.Weight(i + 2)}, fmt.Sprintf("setting info n1: Weight changed from %d to %d", i+1, i+2))
 	}
+
 	restored, err := Restore(backup)
 	if err != nil {
 		t.Fatal(err)

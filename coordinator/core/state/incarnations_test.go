@@ -186,10 +186,12 @@ func TestOperatorChoosesHistory(t *testing.T) {
 	if r := c.apply(chosen); r.HighestIncarnation != 4 {
 		t.Errorf("got highest incarnation %d, want 4", r.HighestIncarnation)
 	}
+
 	c.mustApply(AcceptIncarnation{Node: "n3", Store: node(3).Store, Incarnation: newIncarnation(2, 22), AcceptedIncarnation: newIncarnation(1, 11)})
 	c.wantPartition("2 n1 [n1 n2] [n3] [] []") // the map knew its replicas from the other history
 	c.mustReject(c.registration(3, 4, 45, newIncarnation(1, 11), newIncarnation(2, 22)), ErrConflictingIncarnations)
 	c.mustReject(c.registration(3, 2, 23, firstIncarnation(3)), ErrConflictingIncarnations) // the other one
+
 	c.mustApply(c.registration(3, 5, 56, newIncarnation(1, 11), newIncarnation(2, 22)))
 	c.mustReject(c.registration(3, 6, 67, firstIncarnation(3)), ErrOldIncarnation)
 }

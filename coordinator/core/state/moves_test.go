@@ -66,12 +66,14 @@ func TestCancelledMoveRemovesLearner(t *testing.T) {
 	c.mustApply(late)
 	c.wantPartition("3 n1 [n1 n2 n3] [] [] []")
 	c.mustReject(late, ErrNoMove)
+
 	// An incoming replica that is in sync stays. The next plan removes it.
 	c.mustApply(c.beginMove(partition.Move{From: "n3", To: "n4"}))
 	c.mustReject(late, ErrNoMove) // another move of the same partition
 	c.mustApply(c.changePartition("n1", 1, 2, 3, 4))
 	c.mustApply(c.endMove(true))
 	c.wantPartition("5 n1 [n1 n2 n3 n4] [] [] []")
+
 	c.mustApply(c.beginMove(partition.Move{From: "n4"}))
 	c.mustApply(c.endMove(false))
 	c.wantPartition("6 n1 [n1 n2 n3] [] [] []")
@@ -122,12 +124,15 @@ func TestReplaceDeadNode(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 4)
 	c.mustApply(c.changePartition("n1", 1, 2))
+
 	c.mustReject(markReplaced(3, 2), ErrStale)
 	c.mustApply(markReplaced(3, 1))
+
 	c.mustApply(c.beginMove(partition.Move{From: "n3", To: "n4"}))
 	c.mustApply(c.changePartition("n1", 1, 2, 4))
 	c.mustApply(c.endMove(false))
 	c.wantPartition("5 n1 [n1 n2 n4] [] [] []")
+
 	// When the node returns, it is active, without a replica of the partition.
 	c.mustApply(c.nextIncarnation(3))
 	if n, _ := c.m.Map().Node("n3"); n.Membership != partition.Active {
@@ -165,6 +170,7 @@ func TestMembershipSurvivesRestart(t *testing.T) {
 	c := threeReplicas(t, 4)
 	c.mustApply(SetMembership{Node: "n2", Membership: partition.Draining})
 	c.mustApply(SetWeight{Node: "n2", Weight: 0.5})
+
 	next := c.nextIncarnation(2)
 	next.Node.Weight = 0
 	next.Node.Membership = partition.Active
@@ -172,6 +178,7 @@ func TestMembershipSurvivesRestart(t *testing.T) {
 	if n, _ := c.m.Map().Node("n2"); n.Membership != partition.Draining || n.Weight != 0.5 {
 		t.Errorf("after a restart: got %v with weight %v, want %v with 0.5", n.Membership, n.Weight, partition.Draining)
 	}
+
 	c.mustReject(markReplaced(2, 2), ErrStale)
 	c.mustReject(SetMembership{Node: "n2", Membership: partition.Replaced}, ErrInvalid)
 	c.mustApply(SetMembership{Node: "n2"})
@@ -184,14 +191,17 @@ func TestRemovedStoreCannotRegister(t *testing.T) {
 	c.mustReject(c.removeNode("n3"), ErrStale)
 	c.mustApply(SetMembership{Node: "n3", Membership: partition.Removing})
 	c.mustReject(c.removeNode("n3"), ErrHoldsReplicas)
+
 	next := c.nextIncarnation(3)
 	c.mustApply(c.beginMove(partition.Move{From: "n3", To: "n4"}))
 	c.mustApply(c.changePartition("n1", 1, 2, 3, 4))
 	c.mustApply(c.endMove(false))
 	c.mustApply(c.removeNode("n3"))
+
 	c.mustReject(next, ErrStoreRemoved)
 	next.Node.ID = "n7"
 	c.mustReject(next, ErrStoreRemoved)
+
 	next.Node.ID = "n3"
 	next.Node.Store = 777
 	next.AcceptedIncarnation = partition.Incarnation{}

@@ -74,11 +74,13 @@ func TestRejectedOperationStaysRejected(t *testing.T) {
 	if !strings.Contains(first.Rejected, ErrTooFewNodes.Error()) {
 		t.Errorf("got %+v, want %v", first, ErrTooFewNodes)
 	}
+
 	byLeader := c.mustApplyAdmin(AdminCommand{ID: "b", Rejected: "n3 is busy"})
 	c.mustApply(RegisterNode{Node: node(4)}) // now n3 could be drained
 	if again := c.mustApplyAdmin(drain); again != first || membershipOf(c, "n3") != partition.Active {
 		t.Errorf("got %+v with n3 %v, want the first result", again, membershipOf(c, "n3"))
 	}
+
 	drain.ID = "b"
 	if again := c.mustApplyAdmin(drain); again != byLeader || membershipOf(c, "n3") != partition.Active {
 		t.Errorf("got %+v with n3 %v, want the first result", again, membershipOf(c, "n3"))

@@ -37,14 +37,17 @@ func TestOnlyPrimaryBecomesOwner(t *testing.T) {
 	c := threeReplicas(t, 3)
 	c.mustApply(acquire(2))
 	c.wantOwner(Owner{})
+
 	old := acquire(1)
 	old.Session.Incarnation.Number--
 	c.mustApply(old)
 	c.wantOwner(Owner{})
+
 	unplaced := acquire(1)
 	unplaced.Acquire[0] = 99
 	c.mustApply(unplaced)
 	c.wantOwner(Owner{})
+
 	c.mustApply(acquire(1))
 	c.wantOwner(Owner{Token: 100, Session: session(1)})
 }
@@ -53,14 +56,17 @@ func TestPartitionHasOneOwner(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
 	c.mustApply(acquire(1))
+
 	other := acquire(1)
 	other.Session.ID++
 	c.mustApply(other)
 	c.wantOwner(Owner{Token: 100, Session: session(1)})
+
 	c.mustApply(ChangeOwners{Release: token(99)})
 	c.wantOwner(Owner{Token: 100, Session: session(1)})
 	c.mustApply(ChangeOwners{Release: token(100)})
 	c.wantOwner(Owner{})
+
 	other.Time = 7 // the clock of the next leader may be behind
 	c.mustApply(other)
 	c.wantOwner(Owner{Token: 101, Session: other.Session})
@@ -133,6 +139,7 @@ func TestNeededOwnerChanges(t *testing.T) {
 	}); !any || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, any, want)
 	}
+
 	c.mustApply(command)
 	if got, any := c.m.NeededOwnerChanges(command); any {
 		t.Errorf("a retried command: got %+v, want no change", got)

@@ -77,11 +77,13 @@ func TestRecoverMapEligibleReplicasLackNothing(t *testing.T) {
 	seen := h.m.Map()
 	h.mustApply(h.changePartition("n1", 1, 4)) // min-in-sync again, so they are not eligible
 	h.restoreBackup()
+
 	h.apply(reportOf(seen, 2, true))
 	h.apply(reportOf(seen, 3, true))
 	if p := h.recoverMap("n1", "n4"); !strings.Contains(p.Partitions[0].MayLose, "recover partition --allow-data-loss") {
 		t.Errorf("got possible loss %q, want recover partition --allow-data-loss", p.Partitions[0].MayLose)
 	}
+
 	h.mustReject(h.recoverPartition("n2"), ErrNotEligible)
 	h.mustApply(h.unsafeRecoverPartition("n2", 8))
 }

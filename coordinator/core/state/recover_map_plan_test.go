@@ -62,10 +62,12 @@ func TestRecoverMapWithReplacedReplica(t *testing.T) {
 	h := newBackupCluster(threeReplicas(t, 3))
 	h.mustApply(h.changePartition("n2", 2, 3))
 	later := h.restoreBackup()
+
 	damaged := reportOf(h.m.Map(), 2, true)
 	damaged.Replicas = []partition.StoredReplica{{Partition: 0}}
 	h.apply(damaged)
 	h.wantPartition("2 n1 [n1 n3] [n2] [] []")
+
 	mine := h.m.Map()
 	h.apply(reportOf(later, 3, true))
 	h.apply(reportOf(later, 1, false))

@@ -163,6 +163,7 @@ func TestRecoverMapKeepsNewerConfigurationOfMap(t *testing.T) {
 	c := threeReplicas(t, 3)
 	early := c.m.Map()
 	c.mustApply(c.changePartition("n1", 1, 2))
+
 	c.mustApply(ReportForeignMap{Stamp: partition.Stamp{Version: 99}})
 	for i := range 3 {
 		c.apply(reportOf(early, i+1, false))

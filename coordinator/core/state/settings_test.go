@@ -30,11 +30,13 @@ func TestReplicationFactorNeedsActiveNodes(t *testing.T) {
 	c := threeReplicas(t, 4)
 	planned := c.beginMove(partition.Move{From: "n3", To: "n4"})
 	c.mustReject(setFactor(5), ErrInvalid)
+
 	c.mustApply(setFactor(4))
 	c.mustReject(planned, ErrStale)
 	c.mustReject(SetMembership{Node: "n4", Membership: partition.Draining}, ErrTooFewNodes)
 	c.wantPartition("1 n1 [n1 n2 n3] [] [] []")
 	c.wantMinInSync(2)
+
 	c.mustApply(c.removeLostNode("n4"))
 	c.setMinInSync(1) // the other settings may change while nodes are missing
 	c.mustApply(setFactor(2))
@@ -45,12 +47,15 @@ func TestHigherMinInSyncWaitsForReplicas(t *testing.T) { // C10
 	t.Parallel()
 	c := threeReplicas(t, 3)
 	c.mustApply(c.changePartition("n1", 1, 2))
+
 	c.setMinInSync(3)
 	c.wantPartition("2 n1 [n1 n2] [n3] [] []")
 	c.wantMinInSync(2)
+
 	c.mustApply(c.changePartition("n1", 1, 2, 3))
 	c.mustApply(c.changePartition("n1", 1, 2)) // the partition's number decides, not the setting
 	c.wantPartition("4 n1 [n1 n2] [n3] [] []")
+
 	c.mustApply(c.changePartition("n1", 1, 2, 3))
 	c.setMinInSync(3)
 	c.wantMinInSync(3)
@@ -94,6 +99,7 @@ func TestRecoverMapTakesNewestSettings(t *testing.T) {
 	h.mustApply(scheduleAt("/mnt", 1))
 	h.setMinInSync(3)
 	later := h.restoreBackup()
+
 	h.apply(reportOf(later, 1, false))
 	h.apply(reportOf(later, 2, true))
 	h.apply(reportOf(old, 4, true))

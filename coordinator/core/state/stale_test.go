@@ -46,12 +46,14 @@ func TestCommandForEarlierIncarnationIsRejected(t *testing.T) {
 	c := threeReplicas(t, 5)
 	removal := c.removeLostNode("n3")
 	replaced := markReplaced(3, 1)
+
 	c.mustApply(emptyStore(c, 3))
 	if n, _ := c.m.Map().Node("n3"); n.IncarnationNumber != 1 {
 		t.Fatalf("got incarnation %d on the new disk, want 1, as on the old one", n.IncarnationNumber)
 	}
 	c.mustReject(removal, ErrStale)
 	c.mustReject(replaced, ErrStale)
+
 	removal = c.removeLostNode("n3")
 	c.mustApply(c.nextIncarnation(3))
 	c.mustReject(removal, ErrStale)
@@ -87,10 +89,13 @@ func TestReturnKeepsDrain(t *testing.T) {
 	c := threeReplicas(t, 5)
 	c.mustApply(markReplaced(4, 1))
 	back := SetMembership{Node: "n4", Store: node(4).Store, IncarnationNumber: 1, PreviousMembership: partition.Replaced, Membership: partition.Active}
+
 	c.mustApply(SetMembership{Node: "n4", Membership: partition.Draining})
 	c.mustReject(back, ErrStale)
+
 	c.mustApply(SetMembership{Node: "n4"})
 	c.mustApply(back) // it is active already
+
 	c.mustApply(markReplaced(4, 1))
 	c.mustApply(back)
 	if n, _ := c.m.Map().Node("n4"); n.Membership != partition.Active {

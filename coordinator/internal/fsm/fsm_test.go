@@ -115,12 +115,14 @@ func TestPanicStopsCoordinator(t *testing.T) {
 	var stopped error
 	f := New(func(err error) { stopped = err }, func(*access.Policy) {})
 	f.mu.machine = nil
+
 	if r := applyEntry(t, f, 3, createCluster); r.Err == nil {
 		t.Errorf("got result %+v, want an error", r)
 	}
 	if stopped == nil || !strings.Contains(stopped.Error(), "panic") {
 		t.Errorf("the coordinator stopped with error %v, want the panic", stopped)
 	}
+
 	if _, err := f.Snapshot(); err == nil {
 		t.Error("after the panic: got a snapshot, want an error")
 	}

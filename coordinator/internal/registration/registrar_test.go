@@ -117,6 +117,7 @@ func TestOversizedRegistrationIsRejected(t *testing.T) {
 	t.Parallel()
 	text := func(size int) string { return strings.Repeat("x", size) }
 	r := New(Config{State: fixedMap{m: &partition.Map{}}, NoteRejection: func(_, _ string) {}}) // the registrar rejects the node without Raft
+
 	for name, request := range map[string]protocol.Register{
 		"a service": {Node: partition.Node{Services: map[string]string{"api": text(maxNodeSize)}}},
 		"a replica": {Replicas: []partition.StoredReplica{{Configuration: &partition.Configuration{Primary: partition.NodeID(text(maxRegistrationSize))}}}},
@@ -125,6 +126,7 @@ func TestOversizedRegistrationIsRejected(t *testing.T) {
 			t.Errorf("%s: got reply %+v, want Invalid", name, reply)
 		}
 	}
+
 	five := slices.Repeat([]partition.Replica{{Node: partition.NodeID(text(100)), Store: 1 << 63}}, 5)
 	replica := partition.StoredReplica{Configuration: &partition.Configuration{Primary: five[0].Node, Replicas: five}}
 	if err := checkSize(&protocol.Register{Replicas: slices.Repeat([]partition.StoredReplica{replica}, partition.MaxPartitions)}); err != nil {

@@ -26,10 +26,12 @@ func TestFollowerGetsSnapshotThenDeltas(t *testing.T) {
 	s.follow(recent, protocol.Follow{Stamp: partition.Stamp{Version: 150}})
 	recent.waitForVersion(300)
 	recent.wantReceived(0, 15)
+
 	unknown := newReader(t)
 	s.follow(unknown, protocol.Follow{Stamp: partition.Stamp{Version: 155}})
 	unknown.waitForVersion(300)
 	unknown.wantReceived(1, 0)
+
 	s.unfollow(r)
 	s.unfollow(recent)
 	if n := s.count(); n != 1 {
@@ -58,11 +60,13 @@ func TestStaleMapIsSentOnlyToFollowersWithoutMap(t *testing.T) {
 	empty := newReader(t)
 	s.follow(old, protocol.Follow{})
 	old.waitForVersion(100)
+
 	source.mayBeStale.Store(true)
 	version := source.change(1)
 	s.follow(empty, protocol.Follow{})
 	empty.waitForVersion(version)
 	old.wantReceived(1, 0)
+
 	source.mayBeStale.Store(false)
 	old.waitForVersion(version)
 }
@@ -75,12 +79,14 @@ func TestSlowFollowerGetsSnapshot(t *testing.T) {
 	s.follow(slow, protocol.Follow{})
 	s.follow(quick, protocol.Follow{})
 	slow.waitForVersion(100)
+
 	slow.setSlow(true)
 	var last uint64
 	for range 5 {
 		last = source.change(1)
 		quick.waitForVersion(last)
 	}
+
 	slow.setSlow(false)
 	slow.waitForVersion(last)
 	slow.wantReceived(2, 0)
@@ -128,11 +134,13 @@ func TestFollowerWithNewerMapKeepsIt(t *testing.T) {
 		}
 		reported.Add(1)
 	})
+
 	r := newReader(t)
 	r.m = &partition.Map{Version: 101, Partitions: make([]partition.Configuration, 64)}
 	s.follow(r, protocol.Follow{Stamp: partition.Stamp{Version: 101}})
 	r.waitFor("reports", func(*reader) bool { return reported.Load() > 2 })
 	r.wantReceived(0, 0)
+
 	r.waitForVersion(source.change(1))
 }
 
@@ -190,6 +198,7 @@ func TestFollowerBeyondMaxDeltasGetsSnapshot(t *testing.T) {
 		last = source.change(2)
 		r.waitForVersion(last)
 	}
+
 	old := newReader(t)
 	old.m = &partition.Map{Version: 110, Partitions: make([]partition.Configuration, 64)}
 	s.follow(old, protocol.Follow{Stamp: partition.Stamp{Version: 110}})

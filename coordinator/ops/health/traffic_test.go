@@ -141,10 +141,12 @@ func TestMergeLoad(t *testing.T) {
 	}
 	reports := []*status.Report{report("n1", 4), report("n2", 5), report("n3", 3)}
 	parts := &gatheredParts{Map: twoPartitions(), Reports: reports, Missing: []partition.NodeID{"n4"}}
+
 	want := `{"keys":[5,null],"bytes":[50,null],"requests":[0,0.3],"traffic":[0,6],"missing_nodes":["n4"]}`
 	if got, _ := json.Marshal(mergeLoad(parts)); string(got) != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
+
 	parts.Reports = parts.Reports[2:]
 	if *mergeLoad(parts).Keys[0] != 3 {
 		t.Error("without the primary: want the keys of another in-sync replica")

@@ -265,12 +265,14 @@ func TestDecodedNodeIDsAreShared(t *testing.T) {
 	b := Append(Begin(version), partition.Map{Partitions: []partition.Configuration{
 		{Primary: "node-1", Replicas: on}, {Learners: on, Eligible: on, Unavailable: on},
 	}})
+
 	var m partition.Map
 	d := NewDecoder(b)
 	d.Read(&m)
 	if d.Finish() != nil {
 		t.Fatal(d.Finish())
 	}
+
 	first, second := m.Partitions[0], m.Partitions[1]
 	for i, r := range slices.Concat(first.Replicas, second.Learners, second.Eligible, second.Unavailable) {
 		if r.Node != "node-1" || unsafe.StringData(string(r.Node)) != unsafe.StringData(string(first.Primary)) {
@@ -289,9 +291,11 @@ func TestEncodingHasFieldsOfItsClusterVersion(t *testing.T) {
 		Added                                       []string `cluster_version:"trial"`
 	}
 	value := struct{ List []newer }{[]newer{{O: 1, Added: []string{"\xff"}}, {A: 2, Added: []string{}}}}
+
 	if got, want := encode(value), encode(struct{ List []older }{[]older{{O: 1}, {A: 2}}}); !bytes.Equal(got, want) {
 		t.Errorf("at the first cluster version: got %x, want %x", got, want)
 	}
+
 	got, err := decode[struct{ List []newer }](Append(Begin(partition.TrialClusterVersion), value))
 	if err != nil {
 		t.Fatalf("at the trial cluster version: %v", err)
