@@ -19,6 +19,7 @@ func TestNoticesOfStats(t *testing.T) {
 	if got := noticesOf(status.Stats{Connections: 5, MaxConnections: 10}, time.Time{}); got != nil {
 		t.Errorf("a healthy node: got %+v, want none", got)
 	}
+
 	got := noticesOf(status.Stats{
 		HotPartition: &status.HotPartition{Partition: 7, Requests: 300}, RejectedConnections: 1, MaxConnections: 10,
 	}, now.Add(time.Second))

@@ -44,6 +44,7 @@ func TestRealServersUnderstandRequests(t *testing.T) {
 	want(nil, errorOf(c.SetWeight(ctx, "n1", 2)))
 	want(nil, errorOf(c.HoldUpgrade(ctx)))
 	want(nil, errorOf(c.FinishUpgrade(ctx)))
+
 	want(admin.ErrInvalid, errorOf(c.SetWeight(ctx, "n1", 0)))
 	want(admin.ErrRejected, errorOf(c.CancelMoves(ctx)))
 	want(admin.ErrRejected, errorOf(c.RemoveNode(ctx, "n9")))

@@ -27,6 +27,7 @@ func TestClientLeavesStoppingNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	for range 3 {
 		if _, err := c.Get(t.Context(), "k"); err != nil {
 			t.Fatal(err)

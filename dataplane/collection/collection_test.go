@@ -214,6 +214,7 @@ func TestSizeIsLimited(t *testing.T) {
 	c := New(Set)
 	c.Add(bytes.Repeat([]byte{'x'}, MaxBytes-len(`[""]`)))
 	data := mustEncode(t, c)
+
 	_, overLowerLimit := c.Encode(MaxBytes - 1)
 	_, decoding := Decode(Set, append(data, ' '))
 	c.Add(nil)
@@ -223,6 +224,7 @@ func TestSizeIsLimited(t *testing.T) {
 			t.Errorf("case %d: got %v, want a TooLargeError", i, err)
 		}
 	}
+
 	if got := DecodedSize(List, []byte(`["",""]`)); got != 2*int(unsafe.Sizeof(element{})) {
 		t.Errorf("got %d bytes for two elements", got)
 	}

@@ -52,6 +52,7 @@ func TestShortTimeoutsNeedNoRecovery(t *testing.T) {
 			t.Errorf("seed %d: %d locks and commit records were overdue, want none", r.Seed, overdue)
 		}
 	})
+
 	for _, c := range []counter{resolvesCommitted, finishesRepeated} {
 		t.Logf("%d %s", sum[c], counterNames[c])
 		if sum[c] == 0 {

@@ -109,6 +109,7 @@ func TestChangesAreLaidOverTheirBase(t *testing.T) {
 		return nil
 	}}
 	o.change, o.err, o.hasChange = next()
+
 	base := map[string]time.Duration{
 		"aged": time.Hour, "deleted": 0, "emptied": time.Second, "expired": time.Minute, "kept": 0, "shortened": 0,
 	}

@@ -184,6 +184,7 @@ func TestLowerClusterVersionIsRejected(t *testing.T) {
 	r.Manifest.ClusterVersion = partition.ClusterVersion3
 	r.Client = fakeNode(t, func() string { return "" }, nil)
 	r.Step = func(context.Context, partition.RestoreStep) error { return errors.New("the restore has begun") }
+
 	_, errAll := r.All(t.Context())
 	_, _, errPrefix := r.Prefix(t.Context(), "a", "a", KeepExisting)
 	for _, err := range []error{errAll, errPrefix} {
@@ -191,6 +192,7 @@ func TestLowerClusterVersionIsRejected(t *testing.T) {
 			t.Errorf("got %v, want a rejection that names the command", err)
 		}
 	}
+
 	r.AllowsWeaker = true
 	if _, _, err := r.Prefix(t.Context(), "a", "a", KeepExisting); err != nil {
 		t.Errorf("with AllowsWeaker: %v", err)

@@ -26,9 +26,11 @@ func TestWALsFillEachOthersGaps(t *testing.T) {
 	c.fill(0, "v1")
 	c.commit(1, put("1-in parts", strings.Repeat(".", 600<<10)))
 	c.stop()
+
 	for i := range c.nodes {
 		c.edit(i, "wal/*", flip(fmt.Sprintf("<0-%d5", i)))
 	}
+
 	before := c.files()
 	c.wantAllCertain()
 	if !maps.EqualFunc(before, c.files(), bytes.Equal) {
@@ -142,11 +144,13 @@ func TestReplacedEntryDoesNotFillGap(t *testing.T) {
 	c := newCluster(t, 1, longWAL)
 	c.commit(0, put("0-key", "stale"))
 	c.propose(c.nodes[0], 0, put("0-other", "uncommitted"))
+
 	c.epoch++
 	c.nodes[0].sync(c.adoption(0))
 	c.commit(0, put("0-key", "<damaged>"))
 	c.commit(0, put("0-later", "certain"))
 	c.stop()
+
 	c.edit(0, "wal/*", flip("<damaged>"))
 	if r := c.salvage("gap", c.dirs...); r.certain != 1 {
 		t.Errorf("got %d certain values, want the one after the gap", r.certain)
@@ -175,12 +179,14 @@ func TestStaleItemWithValidChecksumIsUncertain(t *testing.T) {
 		const headerSize = 16
 		return b[bytes.Index(b, []byte(value))-headerSize:][:headerSize+len(value)]
 	}
+
 	for _, value := range []string{"<old>", "<new>"} {
 		c.commit(0, put("0-key", value))
 		c.flush(c.nodes[0], 0)
 	}
 	c.truncate("<new>")
 	c.stop()
+
 	c.edit(0, firstFile, func(b []byte) { copy(item(b, "<new>"), item(b, "<old>")) }) // a free page has the old item
 	c.salvage("stale item", c.dirs...)
 }
@@ -192,6 +198,7 @@ func TestQuarantinedFileProvesNothing(t *testing.T) {
 	n := c.nodes[0]
 	n.states[0].Apply([]*entry.Entry{c.place(0, put("0-key", "wrong"))})
 	c.flush(n, 0)
+
 	c.recreate(n, 0)
 	n.sync(c.adoption(0))
 	c.commit(0, put("0-key", "<right>"))
@@ -199,6 +206,7 @@ func TestQuarantinedFileProvesNothing(t *testing.T) {
 		c.flush(n, 0)
 	}
 	c.truncate("<right>")
+
 	c.stop()
 	c.wantAllCertain()
 }
@@ -241,14 +249,17 @@ func TestEarlierLineageIsLeftOut(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, longWAL)
 	c.commit(0, put("0-key", "kept"))
+
 	n := c.nodes[0]
 	lost := put("0-key", "lost in an unsafe recovery")
 	c.propose(n, 0, lost)
 	n.states[0].Apply([]*entry.Entry{lost})
 	c.flush(n, 0)
+
 	c.lineage++
 	c.adopt(c.nodes[1:]...)
 	c.stop()
+
 	if r := c.salvage("all", c.dirs...); r.certain != 1 || len(r.warnings) != partitions {
 		t.Errorf("got %d certain values and %v, want 1 and a warning for each copy of n0", r.certain, r.warnings)
 	}

@@ -107,6 +107,7 @@ func TestDamagedClusterVersionIsCorruption(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, flipped := range []string{`": 0,`, `": 6,`} {
 		damaged := strings.Replace(string(intact), `": 2,`, flipped, 1)
 		if _, err := decodeStoreState([]byte(damaged)); !errors.Is(err, ErrCorrupt) {

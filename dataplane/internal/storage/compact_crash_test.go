@@ -201,6 +201,7 @@ func TestUnfinishedCompactionIsRemovedAtStart(t *testing.T) {
 	if err := os.WriteFile(unfinished, make([]byte, 5000), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	f = open(t, o)
 	wantValue(t, f.recovered(1).State, "key-000010", fmt.Sprintf("%01000d", 10), 10)
 	if _, err := os.Stat(unfinished); !errors.Is(err, os.ErrNotExist) {

@@ -267,6 +267,7 @@ func TestReadRetriesAfterCompaction(t *testing.T) {
 	if err := f.compactFile(1, unthrottled); err != nil {
 		t.Fatal(err)
 	}
+
 	var err error
 	waittest.Eventually(t, "the old file is closed", func() bool {
 		_, _, _, _, err = old.Get(ForRequest, []byte("key-000001"), 0)

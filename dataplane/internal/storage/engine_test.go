@@ -91,6 +91,7 @@ func TestEntryReplacesLaterEntries(t *testing.T) {
 	f.sync(records(1, puts(1, 9, 10)...)...)
 	f.sync(records(1, inEpoch(2, put(7, "a", "x")), inEpoch(2, put(8, "b", "y")))...)
 	f.close()
+
 	f = open(t, o)
 	r := f.recovered(1)
 	if got := sequences(r.Log); !slices.Equal(got, []uint64{1, 2, 3, 4, 5, 6, 7, 8}) {
@@ -289,6 +290,7 @@ func TestIdentityAfterClose(t *testing.T) {
 	}
 	f.write(1, f.CreatePartition(1, lineage), puts(1, 5, 10)...)
 	f.close()
+
 	id, _, err := readIdentity(f.dir, "n1")
 	if err != nil {
 		t.Fatal(err)
@@ -305,6 +307,7 @@ func TestBitFlipsInStoreFile(t *testing.T) {
 	f.close()
 	path := filepath.Join(f.dir, storeFile)
 	whole := readFile(t, path)
+
 	for at := range whole {
 		for bit := range 8 {
 			writeByte(t, path, at, whole[at]^1<<bit)

@@ -22,6 +22,7 @@ func TestReceiverRemovesOldFile(t *testing.T) {
 	from := open(t, smallOptions(t.TempDir()))
 	from.write(1, from.CreatePartition(1, lineage), puts(1, 20, 100)...)
 	s, all := chunks(t, from.Engine, 1)
+
 	to := open(t, smallOptions(t.TempDir()))
 	old, err := os.ReadFile(partitionPath(filepath.Join(from.dir, "partitions"), 1))
 	if err != nil {
@@ -30,6 +31,7 @@ func TestReceiverRemovesOldFile(t *testing.T) {
 	if err := os.WriteFile(receivingPath(to.partitionsDir(), 1, 1), old, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	p := receive(t, to.Engine, 1, s, all)
 	for _, e := range puts(1, 20, 100) {
 		wantValue(t, p, string(e.Key), string(e.Value), e.Sequence)

@@ -172,6 +172,7 @@ func TestSetLoggedNow(t *testing.T) {
 	old := put(1, "k", "v")
 	old.LoggedAt = 100
 	f.write(1, p, old)
+
 	const present = 5_000_000
 	p.SetLoggedNow(present)
 	if got := p.LoggedNow(); got < present || got > present+60_000 {

@@ -286,6 +286,7 @@ func TestPowerLossAfterFlush(t *testing.T) {
 	state := f.CreatePartition(1, lineage)
 	var acked atomic.Uint64
 	p.everyOperation(func(dir, when string) { wantEntries(t, dir, when, acked.Load(), 20) })
+
 	for n := uint64(1); n <= 60; n += 10 {
 		f.write(1, state, puts(n, n+9, 20)...)
 		acked.Store(n + 9)
@@ -293,6 +294,7 @@ func TestPowerLossAfterFlush(t *testing.T) {
 			p.flush(f)
 		}
 	}
+
 	p.losePower("at the end")
 	if p.images < 12 {
 		t.Errorf("%d power losses, want at least 12", p.images)

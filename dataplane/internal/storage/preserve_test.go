@@ -32,6 +32,7 @@ func TestPreservedReplicaOutlastsDropAndLimit(t *testing.T) {
 	if !bytes.Contains(readFile(t, filepath.Join(o.Dir, files[0].Path)), []byte("only in the WAL")) {
 		t.Error("the file lacks the last write")
 	}
+
 	_, err = f.EmptyQuarantine()
 	if left, _ := filepath.Glob(filepath.Join(o.Dir, QuarantineDir, "*")); err != nil || len(left) > 0 {
 		t.Errorf("EmptyQuarantine: %v, and it leaves %v", err, left)

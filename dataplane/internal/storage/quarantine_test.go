@@ -38,12 +38,14 @@ func TestReplacedFilesAreQuarantined(t *testing.T) {
 	f := open(t, smallOptions(t.TempDir()))
 	f.replaceWith("first copy")
 	f.replaceWith("second copy")
+
 	h, _, _ := f.lookup(1)
 	h.fileMu.Lock() // the crash comes before the second file is moved
 	f.CreatePartition(1, lineage)
 	f.sync(entry.Record{Partition: 1, Lineage: lineage, Adopted: 2})
 	image := crashImage(t, f.dir)
 	h.fileMu.Unlock()
+
 	restarted := open(t, smallOptions(image))
 	if !restarted.isInQuarantine("first copy") || !restarted.isInQuarantine("second copy") {
 		t.Error("the quarantine lacks a replaced file")
@@ -90,6 +92,7 @@ func TestMarkLastsAsLongAsCopy(t *testing.T) {
 	for _, e := range puts(1, 8, int(o.WALRetention/16)) { // a checkpoint replaces the record
 		f.write(2, other, e)
 	}
+
 	for _, want := range []partition.Mark{partition.Diverged, partition.Unmarked} {
 		f.close()
 		f = open(t, o)

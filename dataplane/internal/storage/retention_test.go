@@ -129,6 +129,7 @@ func TestFlushedRecordOfReplacedReplica(t *testing.T) {
 	if meta, _ := m.get(1); meta.hasFile || meta.flushed != (entry.Position{}) {
 		t.Errorf("second replica after a flush of the first: %+v, want no file", meta)
 	}
+
 	m.apply(&record{kind: flushedRecord, partition: 1, generation: 2, applied: at})
 	if meta, _ := m.get(1); !meta.hasFile || meta.flushed != at {
 		t.Errorf("second replica after its flush: %+v, want a file at %v", meta, at)

@@ -141,6 +141,7 @@ func TestOwnersAndEphemeralClustersOfFirstRelease(t *testing.T) {
 	if err = errors.Join(err, checkCoverage(logs)); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range logs {
 		if err := logs[i].check(); err != nil {
 			t.Errorf("log %d: %v", i, err)

@@ -79,6 +79,7 @@ func TestIdempotencyOfTransaction(t *testing.T) {
 		op := replica.NewOperation(replica.Transact, tx)
 		return newIdempotency("", "name", &op)
 	}
+
 	a := idempotency("{user-1}a")
 	if b := idempotency("{user-1}b"); b.ID != a.ID || b.Fingerprint == a.Fingerprint {
 		t.Errorf("another key with the same tag: got %v and %v, want the same ID and another fingerprint", a, b)

@@ -108,11 +108,13 @@ func TestPassedDeadlineFailsResponse(t *testing.T) {
 	w := newResponseWriter(below, &http.Request{}, time.Minute)
 	w.expectLongWait()
 	below.duringWrite = w.stop
+
 	for range 2 {
 		if _, err := io.WriteString(w, "a"); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("got %v, want %v", err, os.ErrDeadlineExceeded)
 		}
 	}
+
 	w.finish()
 	if !below.deadline.Equal(aLongTimeAgo) {
 		t.Errorf("got the deadline %v, want the one that has passed", below.deadline)

@@ -231,9 +231,11 @@ func TestDisconnectOverTLS(t *testing.T) {
 		sent <- func() { done(f.apply(&op), routing.Replied) }
 	}
 	n := serveSecure(t, f, Limits{})
+
 	left := n.dialTLS(t)
 	fmt.Fprint(left, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nv")
 	response := <-sent
+
 	left.Close()
 	waittest.Within(t, soon, "the disconnect is noticed", func() bool {
 		return strings.Contains(string(n.metricsText(t)), "holdfast_gateway_client_disconnects_total 1\n")

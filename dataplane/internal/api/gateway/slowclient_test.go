@@ -207,11 +207,13 @@ func TestHalfClosedClientGetsNoResponse(t *testing.T) {
 	}
 	f.overTCP = true
 	n := serve(t, f, Limits{})
+
 	c := n.dial(t)
 	io.WriteString(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nv")
 	c.(*net.TCPConn).CloseWrite()
 	response := <-sent
 	defer response()
+
 	c.SetReadDeadline(time.Now().Add(time.Minute))
 	if got, err := io.ReadAll(c); len(got) > 0 || err != nil {
 		t.Errorf("got %q, %v, want a closed connection", got, err)

@@ -96,12 +96,14 @@ func TestDisconnectEndsWatch(t *testing.T) {
 	f := newFakeBackend("n2")
 	f.overTCP = true
 	n := serve(t, f, Limits{})
+
 	for range 3 {
 		s := n.watch(t, "GET", "/v1/watch?prefix=", "")
 		s.want("synced")
 		s.response.Body.Close()
 		waittest.Within(t, soon, "the watch ends", func() bool { return n.gateway.openWatches() == 0 })
 	}
+
 	if r := n.do("GET", "/metrics", ""); !r.hasLine("holdfast_gateway_watches 0") ||
 		!r.hasLine(`holdfast_gateway_requests_total{method="watch",outcome="ok"} 3`) {
 		t.Errorf("got %s, want 3 ended watches", r.body)

@@ -162,6 +162,7 @@ func TestCallersShareConnectionsOfProxy(t *testing.T) {
 	n := withUsers(serve(t, f, Limits{MaxConnections: 64}, withAuthorization, func(o *testOptions) {
 		o.Authorization.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	}))
+
 	for range 57 { // each of these requests waits for its body
 		conn := n.dial(t)
 		defer conn.Close()

@@ -52,6 +52,7 @@ func TestWalkerRoundTrip(t *testing.T) {
 		children: make([]example, maxPreallocated+1), next: &example{signed: math.MaxInt64, optional: []byte("x")},
 	}
 	want.children[maxPreallocated].signed = -1
+
 	var encoder, decoder Walker
 	want.walk(&encoder)
 	decoder.Decode("test", errMalformed, encoder.Out)

@@ -116,11 +116,13 @@ func TestHistoriesShareLimit(t *testing.T) {
 	l := NewLog(10 * size)
 	quiet := l.Begin(0)
 	busy := l.Begin(0)
+
 	quiet.Add(entries(1, 5))
 	busy.Add(entries(1, 5))
 	if _, ok := quiet.After(0, 1); !ok {
 		t.Error("the quiet replica has lost its history within the limit")
 	}
+
 	for s := uint64(6); s <= 20; s++ {
 		busy.Add(entries(s, s))
 	}
@@ -135,6 +137,7 @@ func TestUnwatchedNodeKeepsLess(t *testing.T) {
 	l := NewLog(limit)
 	h := l.Begin(0)
 	value := make([]byte, 256<<10)
+
 	for _, want := range []int64{minUnwatched, limit} {
 		for range limit / len(value) {
 			h.Add([]*entry.Entry{{Kind: entry.Put, Value: value, Position: entry.Position{Sequence: h.Last() + 1}}})
@@ -178,11 +181,13 @@ func TestChanged(t *testing.T) {
 	t.Parallel()
 	l := NewLog(1 << 20)
 	h := l.Begin(0)
+
 	changed := l.Changed()
 	var waiter sync.WaitGroup
 	waiter.Go(func() { <-changed })
 	h.Add(entries(1, 1))
 	waiter.Wait()
+
 	select {
 	case <-l.Changed():
 		t.Error("the next channel is closed before the next entry")
@@ -224,6 +229,7 @@ func TestDropsOutOfOrder(t *testing.T) {
 	for s := uint64(1); s <= 2000; s++ {
 		h.Add(entries(s, s))
 	}
+
 	h.dropUpTo(1900)
 	h.dropUpTo(5)
 	if _, ok := h.After(5, 1000); ok {

@@ -30,11 +30,13 @@ func TestNodeKeepsFewLargePieces(t *testing.T) {
 	for id := range uint64(sessions) {
 		s.handle(&request{kind: kindPiece, session: id})
 	}
+
 	for id := uint64(1); id < sessions; id++ {
 		if got := s.handle(&request{kind: kindPiece, session: id}); (got.failure != "") != (id == 1) {
 			t.Errorf("retry in session %d: got failure %q, want one only for the dropped piece of session 1", id, got.failure)
 		}
 	}
+
 	if got := s.handle(&request{kind: kindPiece, index: 1}); got.failure != "" {
 		t.Errorf("the piece after a dropped one: %s", got.failure)
 	}

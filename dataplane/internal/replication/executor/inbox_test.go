@@ -94,6 +94,7 @@ func TestEmptiedBatchKeepsNothingAlive(t *testing.T) {
 	if op := used.operations[:1][0]; op.Key != nil {
 		t.Error("emptied batch still refers to a key")
 	}
+
 	big := batch{operations: make([]replica.Operation, 0, keptCapacity+1)}
 	in.take(big)
 	if got := cap(in.next.operations); got != 0 {

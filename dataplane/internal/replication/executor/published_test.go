@@ -308,6 +308,7 @@ func TestListScansEachPartitionOnceInOrder(t *testing.T) {
 	for id := range partition.ID(len(p)) {
 		p.Install(id, engine.CreatePartition(id, 7))
 	}
+
 	q := &listing.Query{Limit: 1, MaxBytes: 1 << 10, Stale: true, Offsets: true}
 	page, _, _ := p.List(storage.ForList, q, []partition.ID{2, 0, 1, 2}, func() replica.Time { return 1 })
 	var scanned []partition.ID

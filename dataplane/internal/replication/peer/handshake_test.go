@@ -147,9 +147,11 @@ func TestNodeOfUnknownClusterVersionIsRejected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := verifyPeer(&h, namedCluster{"c"}, twoNodes); err == nil || !strings.Contains(err.Error(), "3.0.0") {
 		t.Errorf("at cluster version 8: got %v, want an error that names the release", err)
 	}
+
 	h.ClusterVersions.Cluster = partition.FirstClusterVersion.Mark()
 	if err := verifyPeer(&h, namedCluster{"c"}, twoNodes); err != nil {
 		t.Errorf("a newer binary at the first cluster version: %v", err)

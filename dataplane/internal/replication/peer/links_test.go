@@ -98,6 +98,7 @@ func TestLinksFollowMap(t *testing.T) {
 	if l.Get("n2", Data) != nil {
 		t.Error("got a link before the first map")
 	}
+
 	l.SetMap(twoNodes)
 	if l.Get("n1", Data) != nil {
 		t.Error("got a link from the node to itself")
@@ -232,12 +233,14 @@ func TestReplacedConnectionIsNoDisconnect(t *testing.T) {
 	l.nodes.Store(&remotes{"n2": r})
 	h := linkHandler{links: l, remote: r}
 	first, second := new(testConn), new(testConn)
+
 	h.Up(first)
 	h.Up(second)
 	h.Down(first, nil)
 	if len(changes) != 2 || len(l.Unreachable(0)) != 0 {
 		t.Errorf("old connection closed: got %v and unreachable %v, want that n2 stays connected", changes, l.Unreachable(0))
 	}
+
 	h.Down(second, nil)
 	if len(changes) != 3 || changes[2] {
 		t.Errorf("last connection closed: got %v, want that n2 is disconnected", changes)

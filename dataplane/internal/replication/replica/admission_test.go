@@ -61,11 +61,13 @@ func TestPrimaryUsesMinInSyncOfItsEpoch(t *testing.T) { // C10
 	t.Parallel()
 	c := clusterWithoutN3(t)
 	c.advance(2 * time.Second)
+
 	c.setMinInSync(3)
 	last := c.status("n1").Last
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.advance(100 * time.Millisecond)
 	c.wantNoResponse("put")
+
 	c.setMinInSync(2)
 	c.want("put", NotPrimary) // its sender retries it in the new epoch (Q4)
 	c.do("n1", c.operation("again", Put, "k", "v"))
@@ -103,12 +105,14 @@ func TestFailedConditionWaitsForItsEntry(t *testing.T) { // W5
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	c.nodes["n2"].stalled = true
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	create := c.operation("create", Put, "k", "w")
 	create.Condition.IfNoneMatchAny = true
 	c.do("n1", create)
 	c.wantNoResponse("create")
+
 	c.nodes["n2"].stalled = false
 	c.settle()
 	c.want("put", Done)
@@ -204,14 +208,17 @@ func TestRequestSurvivesFailover(t *testing.T) { // Q1, Q4
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	id := entry.RequestID{Origin: 9, Incarnation: 1, Counter: 1}
 	op := c.operation("first", Put, "k", "v")
 	op.Request = id
 	c.do("n1", op)
 	c.want("first", Done)
+
 	c.kill("n1")
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2"; conf.Replicas = conf.Replicas[1:] })
 	c.waitUntilServing("n2")
+
 	op = c.operation("again", Put, "k", "w")
 	op.Request = id
 	c.do("n2", op)
@@ -227,6 +234,7 @@ func TestOperationOfOtherEpochIsNotLogged(t *testing.T) { // Q4
 	old := c.operation("old", Put, "k", "v")
 	c.configure(func(*partition.Configuration) {})
 	c.settle()
+
 	ahead := c.operation("ahead", Put, "k", "v")
 	ahead.Epoch++
 	c.do("n1", old)
@@ -235,6 +243,7 @@ func TestOperationOfOtherEpochIsNotLogged(t *testing.T) { // Q4
 		t.Fatalf("got configuration %+v, want epoch 2", a.Configuration)
 	}
 	c.wantNoResponse("ahead")
+
 	c.configure(func(*partition.Configuration) {})
 	c.settle()
 	c.want("ahead", Done)
@@ -309,11 +318,13 @@ func TestIdempotencyKeySurvivesFailover(t *testing.T) { // Q2, T2
 	c.waitUntilServing("n1")
 	c.do("n1", c.keyedPut("applied", 1, 1, 1))
 	applied := c.want("applied", Done)
+
 	c.isolate("n1")
 	c.kill("n1")
 	c.nodes["n2"].withoutMap = false
 	c.nodes["n3"].withoutMap = false
 	c.failOver()
+
 	c.do("n2", c.keyedPut("again", 2, 1, 1))
 	if got := c.want("again", Done); got.Result != applied.Result {
 		t.Fatalf("got result %+v, want that of the first attempt, %+v", got.Result, applied.Result)
@@ -403,6 +414,7 @@ func TestLateDuplicateOfClosedRequestIsRejected(t *testing.T) { // Q3
 		op.LowestOpen = counter
 		return op
 	}
+
 	c.ask(put("first", 1), Done)
 	c.ask(put("second", 2), Done)
 	c.ask(put("duplicate", 1), Forgotten)
@@ -516,14 +528,17 @@ func TestLateWaiterGoesLast(t *testing.T) { // X10
 	t.Parallel()
 	c := newServingCluster(t)
 	c.ask(c.turn("first", TakeTurn, 1, "a"), Decided)
+
 	late := c.turn("late", TakeTurn, 2, "a")
 	late.Deadline = c.now.Add(MaxTurn)
 	c.do("n1", late)
 	c.advance(MaxTurn * 6 / 10)
 	c.do("n1", c.turn("timely", TakeTurn, 3, "a"))
+
 	c.ask(c.turn("first ends", CancelTurn, 1, "a"), Decided)
 	c.want("timely", Decided)
 	c.wantNoResponse("late")
+
 	c.ask(c.turn("timely ends", CancelTurn, 3, "a"), Decided)
 	c.want("late", Decided)
 }

@@ -79,12 +79,14 @@ func TestMapOfRestoredCoordinatorsIsAdopted(t *testing.T) {
 		c.configure(func(*partition.Configuration) {})
 	}
 	c.settle()
+
 	restored := *c.m
 	restored.Version = 1
 	c.m = &restored
 	for _, n := range c.sorted() {
 		n.group.SetMap(c.now, c.m)
 	}
+
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
 	c.waitUntilServing("n2") // after n1's read grants have expired
 }
@@ -341,12 +343,14 @@ func TestUnlistedCopyIsDeleted(t *testing.T) { // K3
 	if c.hasCopy("n4") {
 		t.Fatal("n4 still has its copy")
 	}
+
 	// The node may get a new copy.
 	c.addLearner("n4")
 	c.advance(5 * time.Second)
 	if !c.m.Partitions[0].InSync("n4") {
 		t.Fatal("n4 is not in sync again")
 	}
+
 	c.setPrimary("n4", "n1", "n2", "n3", "n4")
 	c.advance(3 * time.Second)
 	c.do("n4", c.operation("get", Get, "k", ""))
@@ -363,6 +367,7 @@ func TestUnlistedCopyIsKeptWhileReplicasAreMissing(t *testing.T) { // K3
 	if !c.hasCopy("n4") {
 		t.Fatal("n4's copy was deleted with 2 other replicas in sync, want 3 for that")
 	}
+
 	lowered := *c.m
 	lowered.Version++
 	lowered.Settings.ReplicationFactor = 2
@@ -384,6 +389,7 @@ func TestOlderMapDeletesNoCopy(t *testing.T) { // K3
 	if !c.hasCopy("n4") {
 		t.Fatal("n4 has no copy")
 	}
+
 	n4.group.SetMap(c.now, &before)
 	c.advance(3 * time.Second)
 	if !c.hasCopy("n4") {

@@ -101,11 +101,13 @@ func TestFullPrimaryServesWithoutCoordinators(t *testing.T) { // C11
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.putWithRetries("value")
+
 	c.acceptChanges = false
 	c.setBackpressure("n1", DiskPressure)
 	if got := c.putWithRetries("full"); got != DiskFull {
 		t.Errorf("got outcome %d, want DiskFull", got)
 	}
+
 	c.do("n1", c.operation("get", Get, "k", ""))
 	c.do("n1", c.operation("delete", Delete, "k", ""))
 	c.advance(100 * time.Millisecond)
@@ -417,6 +419,7 @@ func TestPreparesAlternateWithDelayedWrites(t *testing.T) {
 	}
 	c.do("n1", c.step("prepare1", Prepare, 1, "a"))
 	c.do("n1", c.step("prepare2", Prepare, 2, "b"))
+
 	var order []any
 	for _, w := range c.nodes["n1"].group.pacing.delayed {
 		order = append(order, w.Tag)

@@ -533,6 +533,7 @@ func TestSnapshotReplacesNoEntryBeingSynced(t *testing.T) { // K1, W2
 	if s := c.status("n3"); s.Last != 4 || s.Durable == 4 {
 		t.Fatalf("got n3 %+v, want 4 entries, not all of them synced", s)
 	}
+
 	if n3.group.StartSnapshotInstall(meta) {
 		t.Fatal("the learner accepts a snapshot that replaces unsynced entries")
 	}
@@ -689,6 +690,7 @@ func TestFailedSnapshotBacksOff(t *testing.T) { // K1
 	if requests, _ := c.failSnapshots(5 * time.Minute); requests < 8 || requests > 15 {
 		t.Errorf("got %d snapshot requests in 5 min, want 8 to 15", requests)
 	}
+
 	group.SetConnected(c.now, "n3", false)
 	group.SetConnected(c.now, "n3", true)
 	if requests, _ := c.failSnapshots(time.Second); requests == 0 {

@@ -84,12 +84,14 @@ func TestAddingDeadReplicaIsAbandoned(t *testing.T) { // C1
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	c.acceptChanges = false
 	c.advance(500 * time.Millisecond)
+
 	c.kill("n3")
 	c.advance(2 * time.Second)
 	raise := slices.IndexFunc(c.proposed, func(p partition.Change) bool { return len(p.Replicas) == 2 })
 	if raise < 0 {
 		t.Fatalf("got proposals %+v, want one that only raises the epoch", c.proposed)
 	}
+
 	c.applyChange(c.proposed[raise])
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.want("put", Done)
@@ -99,6 +101,7 @@ func TestNoTimeoutEndsAChange(t *testing.T) { // C1
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	c.acceptChanges = false
 	c.kill("n3")
 	c.advance(2 * time.Second)
@@ -107,6 +110,7 @@ func TestNoTimeoutEndsAChange(t *testing.T) { // C1
 	if first == nil {
 		t.Fatal("got no proposal after n3 failed")
 	}
+
 	c.advance(10 * time.Second)
 	if r.change != first {
 		t.Fatal("the change ended while a coordinator may still apply it")
@@ -190,9 +194,11 @@ func TestStalledDiskRemovesNoReplica(t *testing.T) { // C3
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.acceptChanges = false
+
 	c.nodes["n1"].stalled = true
 	c.configure(func(*partition.Configuration) {})
 	c.advance(3 * time.Second)
+
 	c.nodes["n1"].stalled = false
 	c.settle()
 	c.advance(time.Second)
@@ -296,6 +302,7 @@ func TestGrantBindsAfterChangeIsWithdrawn(t *testing.T) { // C1, C3
 	c.waitUntilServing("n1")
 	c.acceptChanges = false
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
+
 	r := c.nodes["n1"].group.replicas[0]
 	r.proposeChange(slices.Clone(c.m.Partitions[0].Replicas), "n1", "adds n3")
 	r.change.Replicas = append(r.change.Replicas, c.m.Partitions[0].Learners...)
@@ -304,6 +311,7 @@ func TestGrantBindsAfterChangeIsWithdrawn(t *testing.T) { // C1, C3
 	if r.commitsBlockedUntil != 0 {
 		t.Fatal("commits are blocked by the grant of a replica whose acknowledgement they need")
 	}
+
 	c.nodes["n1"].group.ChangeNotSent(c.now, r.change.Change)
 	if r.change != nil || r.commitsBlockedUntil == 0 {
 		t.Errorf("got change %v, commits blocked until %v; want none, and the expiry of n3's grant", r.change, r.commitsBlockedUntil)
@@ -338,6 +346,7 @@ func TestRestartEndsBackoff(t *testing.T) { // K3
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	for range 4 { // the backoff is 20 s then
 		c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 		c.advance(time.Second)
@@ -345,6 +354,7 @@ func TestRestartEndsBackoff(t *testing.T) { // K3
 	if c.m.Partitions[0].InSync("n3") {
 		t.Fatal("n3 is in sync again 1 s after its fourth removal")
 	}
+
 	c.restart("n3")
 	c.advance(4 * time.Second)
 	if !c.m.Partitions[0].InSync("n3") {
@@ -546,11 +556,13 @@ func TestOutgoingSecondaryIsRemovedWithoutPause(t *testing.T) { // C3, L6
 	if !c.mayRead("n2") {
 		t.Fatal("n2 has no grant")
 	}
+
 	c.move(partition.Move{From: "n2", To: "n4"})
 	c.advance(50 * time.Millisecond)
 	if p := c.m.Partitions[0]; p.InSync("n2") {
 		t.Fatalf("got %+v after 50 ms, want n2 removed", p)
 	}
+
 	c.do("n1", c.operation("put at once", Put, "k", "v"))
 	c.want("put at once", Done)
 }
@@ -558,12 +570,14 @@ func TestOutgoingSecondaryIsRemovedWithoutPause(t *testing.T) { // C3, L6
 func TestHandoverWaitsForGrants(t *testing.T) { // L4, L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
+
 	c.cut[[2]partition.NodeID{"n3", "n1"}] = true
 	asked := len(c.proposed)
 	c.move(partition.Move{Primary: "n2"})
 	if len(c.proposed) > asked {
 		t.Fatalf("got proposals %+v while n3 may read, want none", c.proposed[asked:])
 	}
+
 	c.do("n1", c.operation("get", Get, "k", ""))
 	c.cut = map[[2]partition.NodeID]bool{}
 	c.advance(2 * time.Second)
@@ -575,9 +589,11 @@ func TestHandoverWaitsForGrants(t *testing.T) { // L4, L6
 func TestCancelledMoveKeepsPrimary(t *testing.T) {
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
+
 	c.cut[[2]partition.NodeID{"n3", "n1"}] = true
 	c.move(partition.Move{Primary: "n2"})
 	c.move(partition.Move{})
+
 	c.cut = map[[2]partition.NodeID]bool{}
 	c.advance(2 * time.Second)
 	if got := c.m.Partitions[0].Primary; got != "n1" {

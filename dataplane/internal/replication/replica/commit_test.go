@@ -113,6 +113,7 @@ func TestCommitEvaluatesOnlyWritesThatFit(t *testing.T) {
 	group.cfg.MaxInflightBytes = 1
 	state := &lookupCounter{State: group.replicas[0].state}
 	group.replicas[0].state = state
+
 	for i := range writes {
 		group.Propose(c.now, c.operation(fmt.Sprint(i), Put, fmt.Sprint(i), "v"))
 	}

@@ -74,6 +74,7 @@ func TestReplicaWithDifferentBaseIsCorrupt(t *testing.T) { // T2
 	n2 := c.nodes["n2"]
 	c.configure(func(*partition.Configuration) {})
 	c.settle()
+
 	r := n2.group.replicas[0]
 	r.log.reset(entry.Position{Sequence: r.log.last().Sequence, Epoch: 9}) // as if its file had this epoch
 	c.do("n1", c.operation("more", Put, "k", "w"))
@@ -331,11 +332,13 @@ func TestOnlyThePrimaryMarksAReplicaCorrupt(t *testing.T) {
 	c.waitUntilServing("n1")
 	n2 := c.nodes["n2"]
 	epoch := n2.group.replicas[0].conf.Epoch
+
 	n2.group.Step(c.now, c.nodes["n3"].self, &Message{Kind: MarkCorrupt, Epoch: epoch})
 	n2.group.Step(c.now, c.nodes["n1"].self, &Message{Kind: MarkCorrupt, Epoch: epoch - 1})
 	if c.nodes["n2"].view.Diverged {
 		t.Fatal("n2's copy is invalid after a message of another sender or epoch")
 	}
+
 	n2.group.Step(c.now, c.nodes["n1"].self, &Message{Kind: MarkCorrupt, Epoch: epoch})
 	if !c.nodes["n2"].view.Diverged {
 		t.Fatal("n2's copy is valid after its primary marked it as corrupt")

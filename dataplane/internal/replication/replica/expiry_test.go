@@ -141,10 +141,12 @@ func TestTouchOfAbsentKey(t *testing.T) {
 	if a := c.want("none", NotFound); !a.Leased {
 		t.Errorf("got %+v, want a leased response", a)
 	}
+
 	c.nodes["n2"].stalled = true
 	c.do("n1", c.operation("delete", Delete, "k", ""))
 	c.do("n1", c.operation("touch", Touch, "k", ""))
 	c.wantNoResponse("touch")
+
 	c.nodes["n2"].stalled = false
 	c.settle()
 	c.want("touch", NotFound)
@@ -186,10 +188,12 @@ func TestTTLSurvivesFailover(t *testing.T) { // Q5
 	put.TTL = 10 * time.Second
 	c.do("n1", put)
 	c.advance(7 * time.Second)
+
 	c.kill("n1")
 	c.failOver()
 	c.do("n2", c.operation("before", Get, "k", ""))
 	c.want("before", Found)
+
 	c.advance(3 * time.Second)
 	c.do("n2", c.operation("after", Get, "k", ""))
 	c.want("after", NotFound)
@@ -249,8 +253,10 @@ func TestPrimaryViewHasExactLoggedTime(t *testing.T) { // R2
 			t.Errorf("the view has logged time %d, want %d", n.view.LoggedAt(afterPause), logged)
 		}
 	}
+
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	check(c.nodes["n1"])
+
 	c.kill("n1")
 	c.setPrimary("n2", "n2", "n3")
 	c.waitUntilServing("n2")

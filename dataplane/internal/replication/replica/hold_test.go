@@ -41,14 +41,17 @@ func TestHoldStopsOnlyCommits(t *testing.T) { // B1
 	if s := c.status("n2"); s.Durable != c.status("n1").Last || c.status("n1").CommitWait.Cause != WaitHold {
 		t.Errorf("got secondary %+v and primary %+v, want the write on disk, waiting for the hold", s, c.status("n1"))
 	}
+
 	c.do("n1", c.operation("get", Get, "k", ""))
 	c.want("get", NotFound)
+
 	if _, got := c.nodes["n1"].group.Hold(c.now, 8, 0); got != HoldBusy {
 		t.Errorf("second hold: got %q, want %q", got, HoldBusy)
 	}
 	if _, got := c.nodes["n2"].group.Hold(c.now, 7, 0); got != HoldNotServing {
 		t.Errorf("hold of a secondary: got %q, want %q", got, HoldNotServing)
 	}
+
 	c.wantResume(8, HoldOver)
 	c.wantNoResponse("put")
 	c.wantResume(7, Held)
@@ -119,12 +122,14 @@ func TestHoldHasCommitRecordsOfItsPosition(t *testing.T) { // B5
 	t.Parallel()
 	c := newServingCluster(t)
 	c.ask(c.step("committed", Decide, 1, "a"), Done)
+
 	c.nodes["n1"].group.Hold(c.now, 7, 0)
 	c.do("n1", c.step("forget", Forget, 1))
 	c.do("n1", c.step("uncommitted", Decide, 2, "b"))
 	if got := c.nodes["n1"].group.Decisions(0); len(got) != 1 || got[0].ID.Counter != 1 {
 		t.Errorf("got %v, want the applied commit record", got)
 	}
+
 	c.kill("n1")
 	c.kill("n3")
 	c.setPrimary("n2", "n2")

@@ -14,15 +14,18 @@ func TestGrantsOfIncarnationAtOtherAddressBind(t *testing.T) { // L6, C3
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	until := c.nodes["n1"].group.replicas[0].grants.to("n3").until
+
 	c.kill("n3")
 	c.restartElsewhere("n3")
 	c.advance(100 * time.Millisecond)
 	if pr := c.nodes["n1"].group.replicas[0].progressOf("n3"); !pr.knowsEpoch || pr.incarnation != c.nodes["n3"].self.Incarnation {
 		t.Fatalf("got progress %+v, want a reply of the new incarnation in this epoch", pr)
 	}
+
 	c.do("n1", c.operation("put", Put, "k", "w"))
 	c.advance(until.Sub(c.now) - 50*time.Millisecond)
 	c.wantNoResponse("put")
+
 	c.advance(100 * time.Millisecond)
 	c.want("put", Done)
 }
@@ -99,6 +102,7 @@ func TestIncarnationWithSameNumberIsIgnored(t *testing.T) { // W2, L3
 	c.nodes["n2"].stalled = true
 	c.nodes["n3"].stalled = true
 	c.do("n1", c.operation("put", Put, "k", "v"))
+
 	r := c.nodes["n1"].group.replicas[0]
 	for _, id := range []partition.NodeID{"n2", "n3"} {
 		twin := c.nodes[id].self
@@ -117,6 +121,7 @@ func TestReleaseOfOtherIncarnationReleasesNothing(t *testing.T) { // L4
 	earlier := c.nodes["n2"].self
 	earlier.Incarnation.Number--
 	r.promises.give(earlier, 1, r.group.now, time.Second)
+
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n3" })
 	c.nodes["n3"].group.Step(c.now, c.nodes["n2"].self, &Message{Kind: ReleasePromise, Epoch: r.conf.Epoch})
 	c.settle()

@@ -60,12 +60,14 @@ func TestReadNeedsLeasesFromAllInSync(t *testing.T) { // L3
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	c.acceptChanges = false
 	c.cut[[2]partition.NodeID{"n3", "n1"}] = true
 	c.advance(1100 * time.Millisecond)
 	if v := c.nodes["n1"].view; v.MayRead(c.now) {
 		t.Fatal("n1 may read without n3's lease")
 	}
+
 	clear(c.cut)
 	c.advance(300 * time.Millisecond)
 	if v := c.nodes["n1"].view; !v.MayRead(c.now) {
@@ -77,11 +79,13 @@ func TestLeaseCountsFromBeaconSendTime(t *testing.T) { // L3
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	c.hold = func(from partition.NodeID, e Envelope) bool {
 		return from == "n3" && e.Message.Kind == BeaconReplyMessage
 	}
 	c.acceptChanges = false
 	c.advance(900 * time.Millisecond)
+
 	c.hold = nil
 	for _, d := range c.held {
 		c.deliver(d)
@@ -185,6 +189,7 @@ func TestReleaseKeepsPromiseToLaterPrimary(t *testing.T) { // L4
 	if role := c.status("n2").Role; role != Serving {
 		t.Fatalf("n2 is %v, want serving", role)
 	}
+
 	c.move(partition.Move{})
 	c.hold = func(from partition.NodeID, e Envelope) bool { return from == "n2" && e.Message.Kind == ReleasePromise }
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n3" })
@@ -290,10 +295,12 @@ func TestReleaseOfAnotherEpochDoesNotCount(t *testing.T) { // L4
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == ReleasePromise }
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
 	c.settle()
 	c.configure(func(*partition.Configuration) {})
+
 	c.hold = nil
 	held := c.held[0]
 	c.nodes["n1"].down = true
@@ -371,6 +378,7 @@ func TestGrantCountsFromAcknowledgedReply(t *testing.T) { // L6
 	if got := c.nodes["n2"].view.GrantUntil(); got > repliedAt.Add(c.nodes["n2"].group.cfg.Timings.Lease) {
 		t.Fatalf("got a grant until %v after the last reply, want at most the lease", got.Sub(repliedAt))
 	}
+
 	c.acceptChanges = false
 	c.advance(time.Second)
 	if c.mayRead("n2") {
@@ -423,6 +431,7 @@ func TestTruncatedEntriesAreNotDirty(t *testing.T) { // R1, T2
 	if r.dirtyKeys.IsClean([]byte("k")) {
 		t.Fatal("the key is clean although its entry is in the log")
 	}
+
 	r.truncateFrom(r.log.last().Sequence)
 	if !r.dirtyKeys.IsClean([]byte("k")) {
 		t.Fatal("the key is dirty although its entry was truncated")
@@ -568,12 +577,14 @@ func TestLearnerIsAddedAfterGrantsAreRecalled(t *testing.T) { // L7
 	if !c.mayRead("n2") {
 		t.Fatal("n2 has no grant")
 	}
+
 	c.addLearner("n4")
 	c.settle()
 	c.advance(200 * time.Millisecond)
 	if !c.m.Partitions[0].InSync("n4") {
 		t.Fatal("n4 is not in sync after 200 ms")
 	}
+
 	c.advance(time.Second)
 	if !c.mayRead("n2") || !c.mayRead("n4") {
 		t.Error("n2 or n4 has no grant 1 s after the learner was added")
@@ -638,6 +649,7 @@ func TestGrantDoesNotCountFromArrival(t *testing.T) { // L6
 	if len(c.held) == 0 {
 		t.Fatal("n1 sent no beacon")
 	}
+
 	c.acceptChanges = false
 	c.advance(900 * time.Millisecond)
 	c.nodes["n2"].group.Step(c.now, c.held[0].from, &c.held[0].env.Message)
@@ -655,11 +667,13 @@ func TestOlderReplyReturnsNoGrant(t *testing.T) { // L6
 	if was.until <= c.now {
 		t.Fatal("n2 has no grant")
 	}
+
 	r.grants.dropReturned(c.nodes["n2"].self, was.beaconID-1)
 	r.grants.dropReturned(c.nodes["n2"].self, was.beaconID)
 	if r.grants.to("n2") != was {
 		t.Fatal("a reply to an older beacon returned the grant")
 	}
+
 	r.grants.dropReturned(c.nodes["n2"].self, was.beaconID+1)
 	if out := r.grants.index("n2") >= 0; out {
 		t.Fatal("the reply to a newer beacon without a grant did not return the grant")
@@ -697,12 +711,14 @@ func TestShutdownWaitsForUnreturnedGrant(t *testing.T) { // L4, L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	n1 := c.nodes["n1"]
+
 	c.cut[[2]partition.NodeID{"n3", "n1"}] = true
 	n1.group.BeginShutdown(c.now)
 	c.settle()
 	if n1.group.GrantsSettled(c.now) {
 		t.Fatal("GrantsSettled is true although n3 has not replied")
 	}
+
 	c.advance(n1.group.cfg.Timings.Promise)
 	if !n1.group.GrantsSettled(c.now) {
 		t.Fatal("GrantsSettled is false although n3's grant has expired")
@@ -853,6 +869,7 @@ func TestContinuingPrimarySendsBeaconAtOnce(t *testing.T) { // C6, L1
 		}
 		return false
 	}
+
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	c.settle()
 	if n == 0 {

@@ -33,13 +33,16 @@ func TestCopyOfOldLineageIsDiscarded(t *testing.T) { // lineages
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.do("n1", c.operation("put", Put, "k", "v"))
+
 	c.acceptChanges = false
 	c.kill("n2")
 	c.recoverUnsafely("n2", 8)
 	c.advance(2 * time.Second)
+
 	c.kill("n3")
 	c.restart("n3")
 	old := c.nodes["n3"].state
+
 	c.restart("n2")
 	c.advance(3 * time.Second)
 	if s := c.status("n3"); s.Lineage != 8 || c.nodes["n3"].state == old {

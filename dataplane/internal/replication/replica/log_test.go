@@ -38,6 +38,7 @@ func TestLoggedTimeContinuesAfterFailover(t *testing.T) { // Q5
 	c.waitUntilServing("n1")
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	last := c.nodes["n1"].group.replicas[0].clock.last
+
 	c.advance(3 * time.Second) // without entries
 	c.kill("n1")
 	c.failOver()
@@ -83,11 +84,13 @@ func TestLoggedTimeFollowsNextPrimary(t *testing.T) { // Q5
 	r := c.nodes["n3"].group.replicas[0]
 	began := r.clock.entry
 	r.clock.observeUpdate(began+60_000, r.group.now)
+
 	r.conf.Epoch = 2
 	r.appendEntry(&entry.Entry{Kind: entry.Put, Key: []byte("k"), LoggedAt: began + 10, Position: entry.Position{Sequence: 2, Epoch: 2}})
 	if got := r.loggedNow(); got != began+10 {
 		t.Errorf("got logged time %d, want that of the new primary's entry, %d", got, began+10)
 	}
+
 	r.clock.observeUpdate(began+5, r.group.now)
 	if got := r.loggedNow(); got != began+10 {
 		t.Errorf("after a late update: got logged time %d, want %d, that of the last entry", got, began+10)
@@ -130,6 +133,7 @@ func TestReturningReplicaTellsPresentTime(t *testing.T) { // Q5
 	c := clusterWithoutN3(t)
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.advance(20 * time.Second)
+
 	c.restart("n3")
 	c.addLearner("n3")
 	c.advance(time.Second)

@@ -174,8 +174,10 @@ func TestUnloggedResponseWaitsForLease(t *testing.T) { // W5, L3
 	c.deliverHeld(isAck)
 	c.want("put", Done)
 	c.wantNoResponse("create")
+
 	c.do("n1", c.operation("remove", Delete, "k", ""))
 	c.want("remove", Done)
+
 	c.deliverHeld(anyMessage)
 	c.advance(500 * time.Millisecond)
 	if a := c.want("create", PreconditionFailed); a.Result.Sequence != 2 {
@@ -302,12 +304,14 @@ func TestFencedReplicaGivesNoUnloggedResponse(t *testing.T) { // W5
 	c.do("n1", c.createIfAbsent("leaseless"))
 	c.deliverHeld(isAck)
 	c.want("put", Done)
+
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == Ack }
 	c.do("n1", c.operation("logged", Put, "k", "v2"))
 	c.do("n1", c.createIfAbsent("evaluated"))
 	for _, tag := range []string{"leaseless", "logged", "evaluated"} {
 		c.wantNoResponse(tag)
 	}
+
 	c.nodes["n1"].group.Fence(c.now)
 	c.settle()
 	c.want("leaseless", NotPrimary)

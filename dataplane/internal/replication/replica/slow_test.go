@@ -255,6 +255,7 @@ func TestPrimaryWithSlowDiskHandsOver(t *testing.T) { // C8
 	if len(s.proposed) > 0 {
 		t.Fatalf("got proposals %+v after 8 s, want none", s.proposed)
 	}
+
 	s.write(6 * time.Second)
 	if s.m.Partitions[0].Primary == "n1" || !s.nodes["n1"].group.hasSlowDisk() {
 		t.Fatalf("primary is %s, n1's disk is slow: %t; want another primary, and true", s.m.Partitions[0].Primary, s.nodes["n1"].group.hasSlowDisk())

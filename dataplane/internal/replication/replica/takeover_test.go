@@ -40,6 +40,7 @@ func TestNewPrimaryFetchesNewerEntries(t *testing.T) { // T1
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	// The new primary lacks an entry that n3 has.
 	c.hold = func(from partition.NodeID, e Envelope) bool { return e.To == "n2" && e.Message.Kind == Append }
 	c.do("n1", c.operation("put", Put, "k", "v"))
@@ -48,6 +49,7 @@ func TestNewPrimaryFetchesNewerEntries(t *testing.T) { // T1
 	if a, b := c.status("n2").Last, c.status("n3").Last; a >= b {
 		t.Fatalf("n2's log ends at %d, n3's at %d; want n2 behind", a, b)
 	}
+
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2"; conf.Replicas = conf.Replicas[1:] })
 	c.advance(1300 * time.Millisecond)
 	c.waitUntilServing("n2")
@@ -148,10 +150,12 @@ func TestSkippedEpochIsATakeover(t *testing.T) { // C6
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	last := c.status("n1").Last
+
 	n := c.nodes["n1"]
 	n.withoutMap = true
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n1" })
+
 	n.withoutMap = false
 	n.group.SetMap(c.now, c.m)
 	c.advance(1300 * time.Millisecond)
@@ -232,11 +236,13 @@ func TestUnlistedCopyBeyondSwitchpointIsPreservedFirst(t *testing.T) { // T5, K3
 		conf.Lineage = 8
 		conf.Replicas = conf.Replicas[:3]
 	})
+
 	c.removeNode("n4")
 	c.advance(3 * time.Second)
 	if !c.hasCopy("n4") {
 		t.Fatal("n4 deletes its copy before it is preserved")
 	}
+
 	c.nodes["n4"].isPreserved = true
 	c.advance(time.Second)
 	if c.hasCopy("n4") {

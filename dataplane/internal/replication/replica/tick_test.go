@@ -27,6 +27,7 @@ func TestIdleExecutorGroupsNeedTicksOnlyForBeacons(t *testing.T) {
 			}
 		}
 	}
+
 	got := c.nodes["n1"].group.AwakeStatuses(func(s Status) { t.Errorf("got the status of a quiescent replica: %+v", s) })
 	if want := (Quiescent{Serving: 1, LogBytes: int64(c.status("n1").LogBytes)}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)

@@ -301,6 +301,7 @@ func TestTransactionThatIsTooLarge(t *testing.T) {
 	touch := func(key string) transaction.Op {
 		return transaction.Op{Action: transaction.Touch, Key: []byte(key), TTL: time.Hour}
 	}
+
 	for tag, branch := range map[string][]transaction.Op{"read": {getOp("a"), getOp("b")}, "touch": {touch("a"), touch("b")}} {
 		if r := c.transact(tag, false, transaction.Transaction{Then: branch}); r.Rejection != transaction.TooLarge || r.Rejected != 1 {
 			t.Errorf("%s: got rejection %d of operation %d, want %d of 1", tag, r.Rejection, r.Rejected, transaction.TooLarge)

@@ -53,6 +53,7 @@ func TestLockedKeyWaitsThroughFailover(t *testing.T) {
 	t.Parallel()
 	c := newServingCluster(t)
 	vote := c.ask(c.step("prepare", Prepare, 1, "a"), Voted)
+
 	c.kill("n1")
 	c.setPrimary("n2", "n2", "n3")
 	c.waitUntilServing("n2")
@@ -60,6 +61,7 @@ func TestLockedKeyWaitsThroughFailover(t *testing.T) {
 	if again := c.ask(c.step("retry", Prepare, 1, "a"), Voted); !bytes.Equal(again.Value, vote.Value) {
 		t.Errorf("the retry got the vote %x, want %x", again.Value, vote.Value)
 	}
+
 	c.do("n2", c.operation("get", Get, "a", ""))
 	c.do("n2", c.operation("put", Put, "a", "later"))
 	c.ask(c.operation("other key", Put, "b", ""), Done)
@@ -116,6 +118,7 @@ func TestLockedValueDoesNotExpire(t *testing.T) {
 	put := c.operation("put", Put, "a", "old")
 	put.TTL = time.Second
 	c.ask(put, Done)
+
 	c.ask(c.step("prepare", Prepare, 1, "a"), Voted)
 	c.advance(2500 * time.Millisecond)
 	if c.nodes["n1"].state.values["a"] == nil {
@@ -193,6 +196,7 @@ func TestLimitsRejectPrepareButNotFinish(t *testing.T) {
 		c.ask(op, Voted)
 	}
 	c.ask(c.step("too many bytes", Prepare, 3, "c"), Overloaded)
+
 	for id := range c.nodes {
 		c.nodes[id].group.SetBackpressure(c.now, AllBackpressure)
 	}
@@ -225,10 +229,12 @@ func TestInspectNoticesValueThatCameAndWent(t *testing.T) {
 	c := newServingCluster(t)
 	inspect := func(tag string) uint64 { return c.ask(c.step(tag, Inspect, 1, "a"), Voted).Result.Sequence }
 	first := inspect("first")
+
 	c.ask(c.operation("other key", Put, "b", ""), Done)
 	if got := inspect("second"); got != first {
 		t.Errorf("a put of another key has changed the sequence from %d to %d", first, got)
 	}
+
 	c.ask(c.operation("put", Put, "a", ""), Done)
 	c.ask(c.operation("delete", Delete, "a", ""), Done)
 	if got := inspect("third"); got == first {
@@ -241,6 +247,7 @@ func TestReadsAndWritesOfVoteHaveSeparateLimits(t *testing.T) {
 	t.Parallel()
 	c := newServingCluster(t)
 	c.ask(c.operation("put", Put, "a", "old"), Done)
+
 	op := c.step("swap", Inspect, 1, "a")
 	op.Transaction.Then[0].Value = make([]byte, transaction.MaxBytes-1)
 	op.Transaction.Else = []transaction.Op{{Action: transaction.Get, Key: []byte("a")}}
@@ -248,6 +255,7 @@ func TestReadsAndWritesOfVoteHaveSeparateLimits(t *testing.T) {
 	if vote, err := transaction.DecodeVote(c.ask(op, Voted).Value); err != nil || vote.Else[0].Value == nil {
 		t.Errorf("got %+v, %v, want the old value", vote, err)
 	}
+
 	op.Tag = "two writes"
 	op.Transaction.Else[0].Action = transaction.Touch
 	if vote, err := transaction.DecodeVote(c.ask(op, Voted).Value); err != nil || vote.Else[0].Rejection != transaction.TooLarge {

@@ -69,6 +69,7 @@ func TestSenderLearnsOfInstallOnNextConnection(t *testing.T) {
 	resumed := make(chan struct{})
 	p.resumed = resumed
 	p.mayInstall = resumed
+
 	p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1})
 	if err := <-p.finished; err != nil {
 		t.Fatal(err)
@@ -265,6 +266,7 @@ func TestInterruptedTransfersGoFirst(t *testing.T) {
 	p := newPair(t)
 	p.link = func(partition.NodeID) transport.Link { return receivedLink{parts: 2} }
 	p.sender.workers = maxSenders + maxResumed // none may start
+
 	p.sender.Send(replica.SnapshotRequest{Partition: 5, ID: 1})
 	for id := uint64(2); id <= 3; id++ {
 		p.sender.resume(&transfer{request: replica.SnapshotRequest{Partition: 5, ID: id}, parts: 3})

@@ -112,6 +112,7 @@ func TestOutdatedRequestIsNotSent(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.outdatedUpTo = 1
+
 	p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1})
 	if err := <-p.finished; outcomeOf(err) != "unwanted" {
 		t.Errorf("outdated request: got %v, want %v", err, errUnwanted)
@@ -121,6 +122,7 @@ func TestOutdatedRequestIsNotSent(t *testing.T) {
 		t.Errorf("outdated request: parts %v sent, want none", p.delivered)
 	}
 	p.mu.Unlock()
+
 	p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 2})
 	if err := <-p.finished; err != nil {
 		t.Error(err)
@@ -166,6 +168,7 @@ func TestFailedTransferIsAborted(t *testing.T) {
 	if err := failed.open(p); err != nil {
 		t.Fatal(err)
 	}
+
 	p.sender.fail(failed, storage.ErrCorrupt)
 	<-p.finished
 	if !slices.Contains(kinds, partAbort) {

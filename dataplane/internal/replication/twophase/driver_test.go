@@ -361,6 +361,7 @@ func TestTransactionWithManyPartitions(t *testing.T) {
 		d := Begin(newTestNode(), partition.Slots, replica.Operation{Action: replica.Transact, Transaction: all, MaxValueSize: replica.LargeValue})
 		return d.Round()
 	}
+
 	if part := firstRound(transaction.Get)[0].Part; part.MaxValueSize != noValues {
 		t.Errorf("got a first read of %d bytes in each partition, want one of the sizes", part.MaxValueSize)
 	}

@@ -103,12 +103,14 @@ func TestLargeOperationValueIsNotCopied(t *testing.T) {
 	t.Parallel()
 	large := bytes.Repeat([]byte("large"), 100_000)
 	op := replica.Operation{Action: replica.Put, Partition: 1, Epoch: 2, Key: []byte("k"), Write: replica.Write{Value: large}}
+
 	var detached []DetachedValue
 	b := AppendOperationDetached(nil, &detached, &op, time.Second)
 	want := AppendOperation(nil, &op, time.Second)
 	if len(detached) != 1 || !bytes.Equal(insertDetached(b, detached), want) {
 		t.Fatalf("%d detached values, want 1 and the encoding of AppendOperation", len(detached))
 	}
+
 	got, err := DecodeOperationInPlace(want, 0)
 	if err != nil || !bytes.Equal(got.Value, large) {
 		t.Fatalf("error %v, or the value differs", err)

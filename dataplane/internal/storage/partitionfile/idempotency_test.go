@@ -98,6 +98,7 @@ func TestHiddenBlockIsNotAbsent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, _, err := f.IdempotencyResult(ForRequest, idOf(101), nil); !errors.Is(err, disk.ErrCorrupt) {
 		t.Errorf("got %v, want ErrCorrupt", err)
 	}
@@ -107,6 +108,7 @@ func TestSnapshotWithManyResults(t *testing.T) {
 	t.Parallel()
 	const n = 12_000
 	f := newTestFile(t, keyedPuts(1, n, 0)...)
+
 	w := newWriter(t, f.Meta().Applied)
 	for i, chunk := range f.chunks() {
 		if err := w.Write(chunk); err != nil {
@@ -116,6 +118,7 @@ func TestSnapshotWithManyResults(t *testing.T) {
 			t.Error("six chunks of results are in one transaction, want at most 256 KiB")
 		}
 	}
+
 	received, err := w.Finish(0)
 	if err != nil {
 		t.Fatal(err)

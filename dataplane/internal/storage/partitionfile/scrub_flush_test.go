@@ -49,6 +49,7 @@ func TestScrubDuringFlushes(t *testing.T) {
 			b.flushSome()
 		}
 	})
+
 	for range 10 {
 		if _, err := b.pass(func(int) {}); err != nil {
 			t.Error(err)

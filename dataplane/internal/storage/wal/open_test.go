@@ -71,6 +71,7 @@ func TestOpenWritesEvictedBatchAgain(t *testing.T) {
 	path := segmentPaths(t, dir)[0]
 	onDisk := readFile(t, path)
 	must(t, write(l))
+
 	files := faultfiles.New()
 	files.At = func(operation string) error {
 		if operation == "open" {
@@ -78,6 +79,7 @@ func TestOpenWritesEvictedBatchAgain(t *testing.T) {
 		}
 		return nil
 	}
+
 	again, err := open(options(dir, files))
 	must(t, err)
 	must(t, again.Close())

@@ -66,6 +66,7 @@ func TestEndlessScriptLeavesWorkersForOthers(t *testing.T) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
+
 	for range cap(started) {
 		running.Go(func() {
 			if _, err := p.Run(ctx, newScript(endless, func() { started <- struct{}{} })); !errors.Is(err, ErrDeadline) {
@@ -74,6 +75,7 @@ func TestEndlessScriptLeavesWorkersForOthers(t *testing.T) {
 		})
 	}
 	<-started
+
 	wantOne(t, p, "return 1")
 }
 

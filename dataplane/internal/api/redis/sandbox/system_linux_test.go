@@ -11,6 +11,7 @@ func TestKernelLimitsWorker(t *testing.T) {
 	t.Parallel()
 	p := newPool(t, 1, time.Minute)
 	wantOne(t, p, "return 1")
+
 	highest := map[int]uint64{unix.RLIMIT_NOFILE: 0, unix.RLIMIT_FSIZE: 0, unix.RLIMIT_CORE: 0}
 	if !hasRaceDetector {
 		highest[unix.RLIMIT_AS] = 8 << 30 // Go reserves over 1 GiB of addresses at its start
