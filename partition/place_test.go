@@ -165,6 +165,7 @@ func TestPlaceByWeight(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	replicas, primaries, _ := countReplicas(nodes, list)
 	for _, n := range nodes {
 		if want := 300 * int(n.Weight); replicas[n.ID] != want {
@@ -207,6 +208,7 @@ func TestPlaceIsDeterministic(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	nodes[0], nodes[6] = nodes[6], nodes[0]
 	second, err := Place(nodes, settings(64, 3), fixedLineages())
 	if err != nil {

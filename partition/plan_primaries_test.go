@@ -14,6 +14,7 @@ func TestPlanRelievesFullNodes(t *testing.T) {
 	placeOn(m, 0, "n01", "n02", "n03")
 	placeOn(m, 1, "n02", "n03") // the partition lacks one replica
 	full := func(id NodeID) bool { return id == "n01" || id == "n02" }
+
 	moves := Plan(m, PlanOptions{IsFull: full})
 	if len(moves) != 3 {
 		t.Fatalf("got the moves %v, want 3", moves)
@@ -98,6 +99,7 @@ func TestPlanReplacesLearnerOnFullNode(t *testing.T) {
 	c.Replicas = c.Replicas[:2:2]
 	full := []NodeID{"n03"}
 	o := PlanOptions{IsFull: func(id NodeID) bool { return slices.Contains(full, id) }}
+
 	moves := Plan(m, o)
 	if len(moves) != 1 {
 		t.Fatalf("got the moves %v, want 1", moves)

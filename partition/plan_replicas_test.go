@@ -68,6 +68,7 @@ func TestMissingReplicaMayExceedZoneLimit(t *testing.T) {
 		c.Primary = c.Replicas[0].Node
 	}
 	m.Nodes[0].Membership = Replaced
+
 	full := PlanOptions{IsFull: func(id NodeID) bool { return id == "n02" }}
 	m = applyPlansInSteps(t, m, full)
 	for _, c := range m.Partitions {
@@ -75,6 +76,7 @@ func TestMissingReplicaMayExceedZoneLimit(t *testing.T) {
 			t.Errorf("%v has %d replicas, want 3", c.ID, len(c.Replicas))
 		}
 	}
+
 	end, _ := applyPlans(t, m)
 	checkBalanced(t, end)
 }
@@ -87,6 +89,7 @@ func TestMissingReplicaIsAddedToZoneAboveLimit(t *testing.T) {
 	m.Partitions[0].Primary = m.Partitions[0].Replicas[0].Node
 	last := m.Nodes[3].ID
 	m.Nodes = nodesIn("a", "a", "a", "a", "b", "b")
+
 	moves := Plan(m, PlanOptions{IsFull: func(id NodeID) bool { return id > last }})
 	if len(moves) != 1 {
 		t.Fatalf("got the moves %v, want 1", moves)

@@ -23,6 +23,7 @@ func TestFractionalWeights(t *testing.T) {
 	for i, w := range []Weight{0.1, 0.25, 1.25} {
 		m.Nodes[i].Weight = w
 	}
+
 	planned, _ := applyPlans(t, m)
 	m.Partitions, _ = Place(m.Nodes, m.Settings, func() uint32 { return 1 })
 	for i, want := range []int{4, 10, 50} {
