@@ -40,6 +40,7 @@ func TestUnsupportedPackagesSaySo(t *testing.T) {
 			t.Errorf("%s is listed as supported, but is not an importable package", dir)
 		}
 	}
+
 	for dir, comment := range comments {
 		supported := slices.Contains(supportedPackages, dir)
 		hasNotice := strings.Contains(comment, unsupportedNotice)

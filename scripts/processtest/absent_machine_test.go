@@ -120,10 +120,13 @@ func TestDamagedWALKeepsWaiting(t *testing.T) {
 			rest[i] = 0xff
 		}
 	})
+
 	must(t, o.Nodes[0].Start(), n3.Start())
 	waitForExitCode(t, o.Coordinators, 6, []string{"The WAL of n3 may be damaged"}, "status")
+
 	must(t, n3.Kill(), n3.Start())
 	waitForExitCode(t, o.Coordinators, 3, []string{"cannot prove that its WAL"}, "recover", "partition", "--all")
+
 	must(t, o.Nodes[1].Start())
 	o.want("the last value")
 }

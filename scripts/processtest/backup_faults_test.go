@@ -66,13 +66,16 @@ func TestBackupInS3SurvivesBrokenConnections(t *testing.T) {
 	fillForBackup(t, old, backupKeys)
 	s3.isFull.Store(true)
 	runBackup(t, old.Nodes, 1, "The storage is full", "create", url, "--name", "a", "--rate", "1GiB")
+
 	s3.isFull.Store(false)
 	killAll(t, old.Nodes[0]) // the command's first server
 	runBackup(t, old.Nodes, 0, "", "create", url, "--name", "a", "--rate", "1GiB")
+
 	lose(t, old)
 	c := start(t, cluster.Options{Nodes: 5, Partitions: 32})
 	runBackup(t, c.Nodes, 0, "", "restore", url, "a")
 	checkFilled(t, c, "data/", backupKeys)
+
 	runBackup(t, nil, 0, "1 backup deleted", "delete", url, "a")
 	if left, err := objects.ListBucket("shop", &gofakes3.Prefix{}, gofakes3.ListBucketPage{}); err != nil || len(left.Contents) > 0 {
 		t.Errorf("the bucket still has %+v, %v", left, err)

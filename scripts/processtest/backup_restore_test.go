@@ -175,12 +175,15 @@ func TestEncryptedScheduledBackupRestores(t *testing.T) {
 	must(t, os.WriteFile(file, []byte(strings.Repeat("5a", 32)), 0o600))
 	key := "--encryption-key-file=" + file
 	mustRun(t, s.Nodes, "put", "k", "secret")
+
 	runBackup(t, nil, 0, "", "init", s.dir)
 	runBackup(t, s.Nodes, 0, "encrypted", "schedule", "set", s.dir, key)
 	waitForExitCode(t, nil, 0, []string{"schedule"}, "backup", "list", s.dir, key)
 	name := verifyNewestBackup(t, "the key authenticates it", s.dir, key)
+
 	runBackup(t, s.Nodes, 1, "the backup is encrypted", "create", s.dir, "--name", "plain")
 	runBackup(t, s.Nodes, 2, "path of a file", "create", t.TempDir(), "--encryption-key-file", "")
+
 	s.takeKey("secret")
 	runBackup(t, s.Nodes, 1, "the backup is encrypted", "restore", s.dir, name)
 	runBackup(t, s.Nodes, 0, "Restored 1 key", "restore", s.dir, name, key)

@@ -89,10 +89,12 @@ func TestClusterFromBundles(t *testing.T) {
 	binary, err := cluster.Binary()
 	must(t, err)
 	c := bundledCluster{t, binary, t.TempDir(), fmt.Sprintf("127.%d.%d.", 100+rand.IntN(100), rand.IntN(256))}
+
 	c.mustRun("bundle", "create", "shop", c.host(1), c.host(2), c.host(3), "--partitions", "8")
 	for _, command := range [][]string{{"status"}, {"get", "k"}, {"drain", "n1"}} {
 		c.await("Check that their bundles are installed", command...)
 	}
+
 	var kills []func()
 	for machine := 1; machine <= 3; machine++ {
 		kills = append(kills, c.start(machine, "coordinator", "node"))

@@ -422,6 +422,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	}
 	must(t, c.Start())
 	waitForReplicas(t, c)
+
 	for _, m := range c.Members() {
 		conn := dial(t, m.HTTP)
 		_, err := io.WriteString(conn, "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n")

@@ -413,6 +413,7 @@ func TestConsoleBeginsAtGrants(t *testing.T) {
 	}
 	c.run("role", "set", "app", "--grant", "read,list:shop/stock/")
 	token := c.newToken()
+
 	p := b.open(c.Nodes[0].URL(), "")
 	p.signIn(token)
 	p.openKey("shop/stock/apples")
@@ -420,6 +421,7 @@ func TestConsoleBeginsAtGrants(t *testing.T) {
 		p.waitFor(fmt.Sprintf(`[...document.querySelectorAll('[aria-disabled=true]')].some((e) => e.textContent.trim() === %q)`, text))
 	}
 	p.inspect("data-permissions")
+
 	p.show("#/data?key=secret")
 	p.waitForText(".entry", "lacks the verb read")
 

@@ -68,12 +68,15 @@ func TestCopiedDataDirectoryIsRejectedWhileOriginalRuns(t *testing.T) {
 	n3 := c.Nodes[2]
 	l := startLoad(t, keys("key", 16), inTurn(c.Nodes...))
 	l.waitForWrites(t, 100)
+
 	must(t, n3.Pause())
 	twin := copyNode(t, c, n3)
 	must(t, n3.Resume())
 	waitForReplicas(t, c)
+
 	must(t, twin.Start())
 	waitForExit(t, twin, 7, "or on a copy of the data directory")
+
 	l.waitForWrites(t, 200)
 	must(t, n3.Get(t.Context(), "/readyz", nil))
 	l.stop()

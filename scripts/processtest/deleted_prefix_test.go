@@ -17,11 +17,13 @@ func TestDeletedPrefixIsRestored(t *testing.T) {
 		t.Helper()
 		waitForExitCode(t, servers, 0, []string{want}, append(args, "--certs-dir", c.ClientCerts)...)
 	}
+
 	dir := t.TempDir()
 	for i := range 3 {
 		run(c.Nodes, "", "put", fmt.Sprint("users/", i), "old", "--ttl", "1h")
 	}
 	run(c.Nodes, "", "backup", "create", dir, "--name", "night")
+
 	killAll(t, c.Coordinators...)
 	run(c.Nodes, "3 keys deleted", "delete", "--prefix", "users/", "--yes")
 	run(c.Nodes, "", "put", "users/1", "new")

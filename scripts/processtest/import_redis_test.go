@@ -462,12 +462,15 @@ func TestDryRunFindsWhatApplicationsRelyOn(t *testing.T) {
 	for range 2 { // the second run sees the commands of the first
 		wantImport(t, nil, dryRun, 0, "18 keys fit", "Ignored as administrative: latency|latest (1), slowlog|get (1).", "No problem found.")
 	}
+
 	source.run("config set maxmemory 1gb maxmemory-policy volatile-lru", "eval return(1) 0")
 	wantImport(t, nil, dryRun, 0, "Eviction note", "Scripts unknown", "1 result is unknown")
+
 	source.run("config set maxmemory-policy allkeys-lru notify-keyspace-events Ex", "blpop list 1", "publish a b",
 		"pfadd visitors a", "setbit bits 1 1", "del visitors bits", "client tracking off", "dump hash")
 	wantImport(t, nil, dryRun, 6, "allkeys-lru may evict", "6 keys have no TTL", "notifications are on", "blocking commands: blpop (1)", "pub/sub: publish (1)",
 		"client-side caching: client|tracking (1)", "other: dump (1)", "HyperLogLog: pfadd (1)", "bitmaps: setbit (1)", "3 problems")
+
 	source.run("config set maxmemory-policy volatile-lru maxmemory 1", "ping", "config set maxmemory 0", "xadd \xff * a b")
 	wantImport(t, nil, dryRun+" --json", 6, `{"database":0,"key_base64":"/w==","type":"stream",`, `"result":"PROBLEM","summary":"Redis has evicted`)
 }

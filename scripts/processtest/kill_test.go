@@ -13,12 +13,15 @@ func TestKilledNodeLosesNoWrite(t *testing.T) {
 	c := start(t, cluster.Options{Nodes: 3, Partitions: 16})
 	l := startLoad(t, keys("key", 48), inTurn(c.Nodes...))
 	l.waitForEveryKey(t)
+
 	must(t, c.Nodes[0].Kill())
 	l.stop() // later writes of these keys would hide a loss
 	l.verify(t, c.Nodes[1:]...)
+
 	later := startLoad(t, keys("later", 48), inTurn(c.Nodes[1:]...))
 	later.waitForEveryKey(t)
 	later.stop()
+
 	must(t, c.Nodes[0].Start())
 	waitForReplicas(t, c)
 	l.verify(t, c.Nodes[0])

@@ -46,9 +46,12 @@ func TestMigrateFromRedis(t *testing.T) {
 	target := startImportTarget(t)
 	source.addSessions()
 	s := startClientShell(t, target.nodes[0].HTTP)
+
 	s.runSection("From Redis", "old:6379", source.addr)
+
 	source.run("xadd events * a b", "pfcount visitors")
 	s.runSection("Will my application work?", "old:6379", source.addr)
+
 	source.run("del events")
 	s.runSection("Passwords, permissions and TLS", "old:6379", source.addr)
 	s.want("holdfast import --from redis://import@"+source.addr+" --from-password-file password --dry-run 2>&1 | grep -c unknown", "0")
@@ -97,11 +100,13 @@ func TestMigrateFromEtcd(t *testing.T) {
 	addr := "127.0.0.1:" + freePort(t)
 	startServer(t, t.TempDir(), addr, etcd, "--listen-client-urls", "http://"+addr, "--advertise-client-urls",
 		"http://"+addr, "--listen-peer-urls", "http://127.0.0.1:"+freePort(t))
+
 	s := startClientShell(t, target.nodes[0].HTTP)
 	s.want("export ETCDCTL_ENDPOINTS=" + addr + " PATH=$PATH:" + filepath.Dir(etcd))
 	s.waitForOutput("etcdctl put greeting hello", "OK")
 	s.want(`etcdctl put empty ''; printf '\0\377' | etcdctl put $'\xff'; `+
 		`etcdctl put leader me --lease $(etcdctl lease grant 600 | cut -d' ' -f2)`, "OK", "OK", "OK")
+
 	s.runSection("From etcd")
 	wantStrings(t, target, map[string]string{"greeting": "hello", "empty": "", "\xff": "\x00\xff"})
 }
@@ -114,10 +119,12 @@ func TestMigrateFromConsul(t *testing.T) {
 	settings := fmt.Sprintf("disable_update_check = true\nports { http = %s, server = %s, serf_lan = %s, serf_wan = -1, dns = -1, grpc = -1 }",
 		port, freePort(t), freePort(t))
 	startServer(t, t.TempDir(), "127.0.0.1:"+port, consul, "agent", "-dev", "-hcl", settings)
+
 	s := startClientShell(t, target.nodes[0].HTTP)
 	s.want("export CONSUL_HTTP_ADDR=127.0.0.1:" + port + " PATH=$PATH:" + filepath.Dir(consul))
 	s.waitForOutput("consul kv put greeting hello", "Success!...")
 	s.want("consul kv put folder/; consul kv put -base64 binary AP8=", "Success!...", "Success!...")
+
 	s.runSection("From Consul")
 	wantStrings(t, target, map[string]string{"greeting": "hello", "folder/": "", "binary": "\x00\xff"})
 }

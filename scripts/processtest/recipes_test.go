@@ -123,6 +123,7 @@ func TestQueueRecipeLooksBeyondClaimedJobs(t *testing.T) {
 	}
 	_, err := user.Batch(t.Context(), puts)
 	must(t, err)
+
 	worker := startWorker(t, node.HTTP)
 	worker.want("claim first", "{100}")
 	worker.want("holdfast list --prefix attempts/", "attempts/{100}")

@@ -238,12 +238,14 @@ func TestNewCoordinatorsWaitForAllNodes(t *testing.T) {
 	for _, m := range c.Coordinators {
 		must(t, m.Start())
 	}
+
 	must(t, n3.Start())
 	waitForExitCode(t, c.Coordinators, 6, []string{"holdfast recover map", "2 nodes have not reported", "n1 and n2"}, "status")
 	if code, out := holdfast(t, c.Coordinators, "recover", "map", "--yes"); code != 3 || !strings.Contains(out, "n1, n2") {
 		t.Errorf("recover map without n1 and n2: got exit code %d, want 3: %s", code, out)
 	}
 	checkNotReady(t, n3)
+
 	must(t, n1.Start(), n2.Start())
 	waitForExitCode(t, c.Coordinators, 0, nil, "recover", "map", "--yes")
 	waitForReplicas(t, c)

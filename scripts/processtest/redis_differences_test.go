@@ -61,6 +61,7 @@ func TestDifferencesAreDocumented(t *testing.T) {
 	_, section, _ := strings.Cut(string(page), "\n## Differences from Valkey\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	_, rows, _ := strings.Cut(section, "---|\n")
+
 	var documented, known []string
 	for _, row := range regexp.MustCompile(`(?m)^\| (.*?) \|`).FindAllStringSubmatch(rows, -1) {
 		documented = append(documented, row[1])

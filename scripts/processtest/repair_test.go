@@ -104,10 +104,12 @@ func TestOneIntactReplicaRepairsTwo(t *testing.T) {
 		must(t, err)
 	}
 	waitForReplicas(t, c)
+
 	files := []string{corruptFile(t, c.Nodes[0]), corruptFile(t, c.Nodes[1])}
 	for i, file := range files {
 		waitUntil(t, time.Minute, "the file is in quarantine", func() error { return isQuarantined(c.Nodes[i], file) })
 	}
+
 	waitForReplicas(t, c)
 	checkKeys(t, c, append(written, writeKeys(t, c, "after")...))
 }

@@ -25,6 +25,7 @@ func TestGracefulShutdownFailsNoRequest(t *testing.T) {
 	transactions := startCounters(t, newClient(t, client.Config{RoundRobin: true, Timeout: time.Minute}, c.Nodes...))
 	transactions.waitForProgress(t)
 	l.waitForWrites(t, 200)
+
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	must(t, c.Nodes[0].Terminate(ctx), c.Coordinators[0].Terminate(ctx))
@@ -32,6 +33,7 @@ func TestGracefulShutdownFailsNoRequest(t *testing.T) {
 	transactions.waitForProgress(t)
 	transactions.finish(t, c.Nodes[1:]...)
 	must(t, transactions.failure)
+
 	must(t, c.Start())
 	waitForReplicas(t, c)
 	l.finish(t, 0, c.Nodes...)

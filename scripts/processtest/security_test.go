@@ -470,6 +470,7 @@ func TestInsecureServerIsNamed(t *testing.T) {
 	must(t, err)
 	// Only --insecure allows this address: it is not known to be local.
 	n.Args = append(n.Args, "--insecure", "--log-level", "error", "--advertise-http-addr", net.JoinHostPort("localhost.", port))
+
 	must(t, c.Start())
 	waitForReplicas(t, c)
 	if log := n.LogTail(10); !strings.Contains(log, "this server uses no TLS and no authorization") {

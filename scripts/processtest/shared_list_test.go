@@ -218,11 +218,13 @@ func TestSharedListWithToken(t *testing.T) {
 	first.inspect("shared-list-token")
 	first.fill("#token", revoked+"\r")
 	first.node()
+
 	c.run("token", "revoke", strings.Split(revoked, "_")[1])
 	for _, p := range []listTab{first, second} {
 		p.waitForText("#status", "Rejected")
 		p.fill("#token", token+"\r")
 	}
+
 	withToken := fmt.Sprintf(`{ method: 'PUT', body: 'v', headers: { Authorization: 'Bearer %s' } }`, token)
 	if got := first.outcome(c.Nodes[0].URL()+"/v1/kv/other", withToken); got != "403 permission-denied" {
 		t.Errorf("a key with another prefix: got %s, want 403 permission-denied", got)

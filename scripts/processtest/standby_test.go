@@ -423,6 +423,7 @@ func TestDamagedBaseIsReplacedByAnOlderOne(t *testing.T) {
 		return nil
 	})
 	at := old.awaitPoint().Format(backup.TimeLayout)
+
 	lose(t, old.Cluster)
 	bases := old.baseNames()
 	flipBackupBit(t, old.dir, bases[len(bases)-1], partition.OfString("k", 4))

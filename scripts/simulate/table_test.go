@@ -46,6 +46,7 @@ func TestDocumentIsUpToDate(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, rows, _ := strings.Cut(string(document), "| left out |")
+
 	for _, r := range allRules() {
 		if !strings.Contains(rows, "| "+r.name+" |") {
 			t.Errorf("docs/internals/rules.md lacks the rule %q: add the row that make rules prints", r.name)

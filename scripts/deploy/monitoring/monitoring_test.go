@@ -108,6 +108,7 @@ func TestPromtoolParsesDashboard(t *testing.T) {
 	for i, e := range dashboardExpressions(t) {
 		rules = append(rules, map[string]string{"record": fmt.Sprint("expression_", i), "expr": strings.ReplaceAll(e.query, "$__rate_interval", "1m")})
 	}
+
 	path := filepath.Join(t.TempDir(), "dashboard.yml")
 	text, err := yaml.Marshal(map[string]any{"groups": []any{map[string]any{"name": "dashboard", "rules": rules}}})
 	if err == nil {
@@ -116,6 +117,7 @@ func TestPromtoolParsesDashboard(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	promtool(t, "check", "rules", path)
 }
 

@@ -136,6 +136,7 @@ func TestCPUAndMemory(t *testing.T) {
 	if resident, err := p.Memory(); err != nil || resident < 1<<20 {
 		t.Errorf("memory %d, %v, want more than 1 MiB", resident, err)
 	}
+
 	if err := p.Kill(); err != nil {
 		t.Fatal(err)
 	}

@@ -64,6 +64,7 @@ func TestStalledRequestsTimeOut(t *testing.T) {
 	if err != nil || result.Errors["timeout"] == 0 {
 		t.Fatalf("got %+v, %v, want timeouts", result, err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err = load.RepeatDespiteErrors(ctx, load.Pace{Count: 2}, calls); err == nil {
@@ -105,9 +106,11 @@ func TestRepeatCountsCallsAndEndsAtAnError(t *testing.T) {
 		return nil
 	}
 	calls := []load.Call{call, call}
+
 	if r, err := load.Repeat(t.Context(), load.Pace{Count: 100}, calls); err != nil || r.Operations() != 100 {
 		t.Errorf("got %d calls, %v; want 100", r.Operations(), err)
 	}
+
 	if _, err := load.Repeat(t.Context(), load.Pace{Duration: time.Hour}, calls); !errors.Is(err, failure) {
 		t.Errorf("got %v, want the error of the call", err)
 	}

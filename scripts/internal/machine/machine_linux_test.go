@@ -153,10 +153,12 @@ func TestCgroupV2(t *testing.T) {
 	enable := func(dir, controllers string) {
 		must(t, os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte(controllers), 0o600))
 	}
+
 	enable(root, "cpuset cpu\n")
 	if _, _, err := findParent(root, own); !errors.Is(err, ErrUnsupported) {
 		t.Errorf("without the memory controller: got %v", err)
 	}
+
 	for _, want := range []string{root, filepath.Join(root, "user.slice")} {
 		enable(want, "cpu memory\n")
 		if got, files, err := findParent(root, own); got != want || files != cgroupV2 {

@@ -147,6 +147,7 @@ func TestKeysOfTestsAreInExpectedPartitions(t *testing.T) {
 			}
 		}
 	}
+
 	a := PartitionOf("a", 4)
 	b := PartitionOf("e", 4)
 	other := PartitionOf("other", 4)

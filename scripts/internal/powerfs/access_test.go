@@ -91,6 +91,7 @@ func TestUnlinkedFileExistsWhileOpen(t *testing.T) {
 	must(t, put(p+"/file", "0123456789"), syncDir(p))
 	open, err := os.Open(p + "/file")
 	must(t, err, os.Remove(p+"/file"), syncDir(p))
+
 	got := make([]byte, 10)
 	if n, err := open.ReadAt(got, 0); n != 10 || err != nil {
 		t.Errorf("got %d bytes, %v, want 10", n, err)

@@ -50,11 +50,13 @@ func TestHoldAffectsOneProcess(t *testing.T) {
 	f, p := mount(t)
 	open, result, release := startHeldSync(t, f, p)
 	defer release()
+
 	other := f.dir + "/q"
 	must(t, os.Mkdir(other, 0o755), put(other+"/file", "free"), syncDir(other))
 	if len(result) > 0 {
 		t.Fatalf("the held sync returned %v", <-result)
 	}
+
 	release()
 	must(t, <-result, open.Close())
 	lose(t, f)
@@ -159,6 +161,7 @@ func TestLyingSyncLosesData(t *testing.T) {
 	t.Parallel()
 	f, p := mount(t)
 	must(t, put(p+"/a.db", "old"), put(p+"/b", "old"), syncDir(p), os.Mkdir(p+"/d", 0o755), syncDir(p))
+
 	f.Lie(func(path string) bool { return path == "p/d/" || strings.HasSuffix(path, ".db") })
 	must(t, put(p+"/a.db", "new"), put(p+"/b", "new"), put(p+"/c", "new"), syncDir(p), put(p+"/d/e", "new"), syncDir(p+"/d"))
 	if got := lose(t, f)["p"]; got.Bytes == 0 || got.Names != 1 {
@@ -168,6 +171,7 @@ func TestLyingSyncLosesData(t *testing.T) {
 	wantNames(t, p+"/d")
 	wantFile(t, p+"/a.db", "old")
 	wantFile(t, p+"/b", "new")
+
 	f.Lie(nil)
 	must(t, put(p+"/a.db", "new"), syncDir(p))
 	lose(t, f)

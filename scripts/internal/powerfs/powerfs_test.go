@@ -166,11 +166,13 @@ func TestSyncCoversEarlierWritesOfOneFile(t *testing.T) {
 	must(t, put(filepath.Join(p, "a"), "a1"), put(filepath.Join(p, "b"), "b1"), syncDir(p))
 	a, err := os.OpenFile(filepath.Join(p, "a"), os.O_RDWR, 0)
 	must(t, err)
+
 	must(t, os.WriteFile(filepath.Join(p, "b"), []byte("b22"), 0o644))
 	_, err = a.WriteAt([]byte("a2"), 0)
 	must(t, err, a.Sync())
 	_, err = a.WriteAt([]byte("a3"), 0)
 	must(t, err, a.Close())
+
 	lose(t, f)
 	wantFile(t, filepath.Join(p, "a"), "a2")
 	wantFile(t, filepath.Join(p, "b"), "b1")

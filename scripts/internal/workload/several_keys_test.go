@@ -144,6 +144,7 @@ func TestRetriedTransactionMustGetSameResponse(t *testing.T) {
 		fmt.Fprintf(w, `{"succeeded":true,"results":[{"existed":true,"etag":"%d"}]}`, n)
 	})
 	o := history.Operation{Kind: history.Transact, Transaction: &history.Transaction{Then: []history.Operation{{Kind: history.Put, Key: "a", Value: "2"}}}}
+
 	first, err := c.sendTransaction(&o, newJSONTransaction(o.Transaction), "name")
 	if err != nil {
 		t.Fatal(err)
