@@ -102,6 +102,7 @@ func TestLargeReadBufferIsReleased(t *testing.T) {
 	if _, _, _, err := in.next(); err != nil {
 		t.Fatal(err)
 	}
+
 	for range shrinkAfter + 2 {
 		in.r = bytes.NewReader(appendFrame(nil, pingFrame, 0, nil))
 		if _, _, _, err := in.next(); err != nil {

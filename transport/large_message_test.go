@@ -185,6 +185,7 @@ func TestAnnouncementAllocatesLittle(t *testing.T) {
 	stream := (&largeMessage{kind: messageFrame, size: 1 << 30}).announcement(PriorityHigh)
 	stream = append(stream, binary.LittleEndian.AppendUint32(nil, 0)...)
 	in := &frameReader{r: bytes.NewReader(stream), maxBody: 1 << 30}
+
 	_, _, _, err := in.next()
 	if err != nil {
 		t.Fatalf("the announcement: %v", err)

@@ -92,9 +92,11 @@ func TestSourcesShareSlots(t *testing.T) {
 		}
 		return n
 	}
+
 	if got, want := []int{take("a"), take("b"), take("c"), take("d")}, []int{30, 30, 20, 10}; !slices.Equal(got, want) {
 		t.Errorf("got %v slots, want %v", got, want)
 	}
+
 	for range 30 {
 		l.Release("a")
 	}

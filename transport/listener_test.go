@@ -89,6 +89,7 @@ func TestStalledHandshakesDoNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	p := &connPair{t: t, serverSide: newRecorder(), clientSide: newRecorder(), server: TCP(), client: TCP(), addr: "127.0.0.1:0"}
 	p.listen(Options{DialTimeout: time.Hour, MaxUnverified: 4})
+
 	var stalled []net.Conn
 	for range 10 {
 		stalled = append(stalled, dialRaw(t, p.addr))
@@ -96,6 +97,7 @@ func TestStalledHandshakesDoNotBlockOthers(t *testing.T) {
 	for _, nc := range stalled[:6] {
 		expectClosed(t, nc)
 	}
+
 	p.dial(Options{})
 	p.clientSide.waitUps(t, 1)
 	if _, err := callAndWait(p.link, "x", time.Minute); err != nil {

@@ -187,13 +187,16 @@ func TestConnectionsPerPeerAreLimited(t *testing.T) {
 	second := TCP().Dial(p.addr, Options{Certificates: store})
 	defer second.Close()
 	waittest.Eventually(t, "the second connection", second.Connected)
+
 	failed := make(chan error, 100)
 	third := TCP().Dial(p.addr, Options{Certificates: store, OnDialError: func(err error) { failed <- err }})
 	defer third.Close()
 	<-failed
+
 	other := TCP().Dial(p.addr, Options{Certificates: newStore(t, "n3")})
 	defer other.Close()
 	waittest.Eventually(t, "a connection of another node", other.Connected)
+
 	_ = second.Close()
 	waittest.Eventually(t, "a connection in place of the closed one", third.Connected)
 }

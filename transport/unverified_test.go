@@ -67,6 +67,7 @@ func TestVerifiedConnectionSurvivesUnverifiedOnes(t *testing.T) {
 	t.Parallel()
 	p := &connPair{t: t, serverSide: newRecorder(), clientSide: newRecorder(), server: TCP(), client: TCP(), addr: "127.0.0.1:0"}
 	p.connect(Options{DialTimeout: time.Hour, MaxUnverified: 4}, Options{})
+
 	var unverified []net.Conn
 	for range 10 {
 		unverified = append(unverified, dialRaw(t, p.addr))
@@ -74,6 +75,7 @@ func TestVerifiedConnectionSurvivesUnverifiedOnes(t *testing.T) {
 	for _, nc := range unverified[:6] {
 		expectClosed(t, nc)
 	}
+
 	if _, err := callAndWait(p.link, "x", time.Minute); err != nil || len(p.clientSide.eventList()) != 1 {
 		t.Errorf("got %v and events %q, want the first connection to work", err, p.clientSide.eventList())
 	}

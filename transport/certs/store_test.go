@@ -230,11 +230,13 @@ func TestClientNeedsNoCertificate(t *testing.T) {
 	if got := s.Identity(); got != (certs.Identity{}) {
 		t.Errorf("got the identity %s, want none", got)
 	}
+
 	_, err = a.Write(dir, identity(certs.Client, "admin"), nil, time.Hour, false)
 	must(t, err, s.Reload())
 	if got := s.Identity(); got != identity(certs.Client, "admin") {
 		t.Errorf("got the identity %s, want the new client's", got)
 	}
+
 	if _, err := a.Write(dir, identity(certs.Client, "other"), nil, time.Hour, false); !errors.Is(err, errExists) {
 		t.Errorf("second client: got %v, want %v", err, errExists)
 	}

@@ -15,6 +15,7 @@ func TestCheckHost(t *testing.T) {
 			t.Errorf("CheckHost(%q): got allowed %t, want %t", host, got, allowed)
 		}
 	}
+
 	if New("*").CheckHost("any.example") != nil {
 		t.Error("New(\"*\") rejected a name")
 	}

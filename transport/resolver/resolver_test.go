@@ -88,6 +88,7 @@ func TestEachAddressIsTried(t *testing.T) {
 	r := &resolver{names: map[string]*hostEntry{}, lookUp: func(context.Context, string, string) ([]netip.Addr, error) {
 		return []netip.Addr{netip.IPv6Loopback(), netip.MustParseAddr("::ffff:127.0.0.1")}, nil
 	}}
+
 	conn, err := r.dial(t.Context(), "tcp", net.JoinHostPort("n1.example", port))
 	if err != nil {
 		t.Fatal(err)
