@@ -208,7 +208,9 @@ func TestCommandWithoutLeaderIsNeverApplied(t *testing.T) {
 		// If the drain were in the log, it would be applied before a later command.
 		g.Start(others(g, remaining.ID())...)
 		leader := g.Leader()
-		sendCommand(t, leader, "", "/v1/nodes/n4/weight", `{"weight": 2}`)
+		if o := sendCommand(t, leader, "", "/v1/nodes/n4/weight", `{"weight": 2}`); o.status != http.StatusOK {
+			t.Fatalf("the later command: got %+v, want 200", o)
+		}
 		wantMembership(t, leader, partition.Active)
 	})
 }

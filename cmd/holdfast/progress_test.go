@@ -131,7 +131,7 @@ func TestCoordinatorStatesComeFromLeader(t *testing.T) {
 			"GET /v1/cluster": cluster("follower"), "GET /v1/nodes": `{"nodes":[]}`, "GET /v1/partitions": `{"partitions":[]}`,
 		}, http.StatusOK)
 		if code, out, _ := execute(t, "", "coordinators", "list", "--server", node); code != 0 || !strings.Contains(out, "joining") {
-			t.Errorf("got exit code %d: %s", code, out)
+			t.Errorf("got exit code %d, want 0 and c3 joining, as the leader reports: %s", code, out)
 		}
 	})
 }

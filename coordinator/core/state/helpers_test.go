@@ -125,7 +125,8 @@ func (c *cluster) wantPartition(want string) {
 	got := fmt.Sprint(p.Epoch, " ", p.Primary, " ", partition.NodeIDs(p.Replicas), " ", partition.NodeIDs(p.Learners), " ",
 		partition.NodeIDs(p.Eligible), " ", partition.NodeIDs(p.Unavailable))
 	if got != want {
-		c.t.Errorf("partition-0: got %s, want %s", got, want)
+		c.t.Errorf("partition-0, as epoch primary [in sync] [learners] [eligible] [unavailable]:\n got %q\nwant %q",
+			got, want)
 	}
 }
 

@@ -2,6 +2,7 @@ package streams
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -104,6 +105,7 @@ func (r *reader) waitFor(what string, condition func(r *reader) bool) {
 	for {
 		r.mu.Lock()
 		ok := condition(r)
+		version := r.m.Version
 		r.mu.Unlock()
 		if ok {
 			return
@@ -111,7 +113,7 @@ func (r *reader) waitFor(what string, condition func(r *reader) bool) {
 		select {
 		case <-r.changed:
 		case <-timeout:
-			r.t.Fatalf("timed out waiting for %s", what)
+			r.t.Fatalf("timed out waiting for %s; the reader has map version %d", what, version)
 		}
 	}
 }
@@ -119,7 +121,7 @@ func (r *reader) waitFor(what string, condition func(r *reader) bool) {
 // waitForVersion waits until the reader has a version of the map.
 func (r *reader) waitForVersion(version uint64) {
 	r.t.Helper()
-	r.waitFor("the map", func(r *reader) bool { return r.m.Version == version })
+	r.waitFor(fmt.Sprint("map version ", version), func(r *reader) bool { return r.m.Version == version })
 }
 
 // wantReceived waits for some keepalives, and checks how many maps the reader has received.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -123,7 +124,11 @@ func checkScan(t *testing.T, p *Partition, want []string) {
 	for err = s.Seek(nil); err == nil && s.Key() != nil; err = s.Next() {
 		got = append(got, string(s.Key()))
 	}
-	if want = slices.Sorted(slices.Values(want)); err != nil || !slices.Equal(got, want) {
-		t.Fatalf("got %d keys, %v, want %d in order", len(got), err, len(want))
+	if err != nil {
+		t.Fatalf("after %d keys: %v", len(got), err)
+	}
+
+	if diff := cmp.Diff(slices.Sorted(slices.Values(want)), got); diff != "" {
+		t.Fatalf("keys (-want +got):\n%s", diff)
 	}
 }
