@@ -318,18 +318,15 @@ func TestDifferentSettingsAtFirstStart(t *testing.T) {
 		g.Settings.Partitions = 16
 		g.Start("c3")
 		different := g.Coordinator("c3")
+		want := "partitions is 16, but the cluster was created with 8;"
 		if g.Leader().ID() == "c3" {
 			different = g.Coordinator("c1")
+			want = "partitions is 8, but the cluster was created with 16;"
 		}
+
 		<-different.Done()
-		err := different.Err()
-		if err == nil {
-			t.Fatal("got no error, want one about the different settings")
-		}
-		for _, part := range []string{"16", "8"} {
-			if !strings.Contains(err.Error(), part) {
-				t.Errorf("got error %v, want %q in it", err, part)
-			}
+		if err := different.Err(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got error %v, want %q in it", err, want)
 		}
 	})
 }

@@ -3,6 +3,7 @@ package partition
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"reflect"
 	"runtime"
 	"slices"
@@ -62,7 +63,7 @@ func TestDeltaRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		before := *first
+		before := fmt.Sprintf("%#v", *first) // a copy of the struct would share its slices
 		got, err := first.Apply(d)
 		if err != nil {
 			t.Fatal(err)
@@ -70,8 +71,8 @@ func TestDeltaRoundTrip(t *testing.T) {
 		if diff := Diff(got, next); len(diff.Nodes)+len(diff.Partitions) > 0 || got.Version != next.Version {
 			t.Fatalf("got %+v, want %+v", got, next)
 		}
-		if !reflect.DeepEqual(before, *first) {
-			t.Fatal("Apply modified the old map")
+		if after := fmt.Sprintf("%#v", *first); after != before {
+			t.Fatalf("Apply modified the old map:\ngot  %s\nwant %s", after, before)
 		}
 	})
 }

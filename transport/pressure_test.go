@@ -292,19 +292,28 @@ func TestPriorities(t *testing.T) {
 		}
 
 		release()
-		var next, before [priorityCount]byte // by priority; before counts the normal messages that came before its last one
+		var next [priorityCount]byte
+		var beforeFirstHigh, beforeLastUrgent byte // counts of normal messages
 		for range 3 * count {
 			m := <-got
 			if m[1] != next[m[0]] {
 				t.Fatalf("priority %d: got message %d, want %d", m[0], m[1], next[m[0]])
 			}
 			next[m[0]]++
-			before[m[0]] = next[PriorityNormal]
+			if next[PriorityHigh] == 0 {
+				beforeFirstHigh = next[PriorityNormal]
+			}
+			if Priority(m[0]) == PriorityUrgent {
+				beforeLastUrgent = next[PriorityNormal]
+			}
 		}
 
-		// Messages that the sockets hold cannot be passed.
-		if before[PriorityUrgent] > count/2 || (before[PriorityHigh] == count && before[PriorityUrgent] == count) {
-			t.Errorf("got %d and %d of %d normal messages before the last high and urgent one, want fewer", before[PriorityHigh], before[PriorityUrgent], count)
+		// Messages that the sockets hold cannot be passed. High messages only take turns with normal ones.
+		if beforeLastUrgent > count/2 {
+			t.Errorf("got %d normal messages before the last urgent one, want at most %d", beforeLastUrgent, count/2)
+		}
+		if beforeFirstHigh == count {
+			t.Errorf("got all %d normal messages before the first high one, want fewer", count)
 		}
 	})
 }

@@ -319,7 +319,7 @@ func TestNoYieldWritesBeforeOtherWork(t *testing.T) { // GOMAXPROCS does not all
 
 		synctest.Wait()
 		if first < trials/8 {
-			t.Errorf("the writer went first in %d of %d trials, want most", first, trials)
+			t.Errorf("the writer went first in %d of %d trials, want at least %d", first, trials, trials/8)
 		}
 
 		_ = p.link.Close()

@@ -176,9 +176,13 @@ func TestFailedReplicaIsRemovedBeforeAck(t *testing.T) {
 			t.Fatalf("got %v while %s is in sync without the write, want an unknown outcome", err, failed)
 		}
 
+		other := "other" // another key of the same partition
+		for partition.OfString(other, len(primary.c.Map().Partitions)) != p.Number {
+			other += "x"
+		}
 		ctx, cancel = context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		if err := all.put(ctx, primary, "other", "1"); errors.Is(err, cluster.ErrOutcomeUnknown) || (err == nil && partition.OfString("other", 8) == p.Number) {
+		if err := all.put(ctx, primary, other, "1"); err == nil || errors.Is(err, cluster.ErrOutcomeUnknown) {
 			t.Errorf("second write: got %v, want it not to start", err)
 		}
 

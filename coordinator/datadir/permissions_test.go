@@ -24,8 +24,12 @@ func TestDirectoriesAreClosedToOtherUsers(t *testing.T) {
 		}
 
 		Restrict(dir, slog.New(slog.DiscardHandler))
-		if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != want {
-			t.Errorf("directory with %q: got mode %v, %v, want %v", content, info.Mode(), err, want)
+		info, err := os.Stat(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := info.Mode().Perm(); got != want {
+			t.Errorf("directory with %q: got mode %v, want %v", content, got, want)
 		}
 	}
 }

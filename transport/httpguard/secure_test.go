@@ -71,10 +71,12 @@ func TestConnectionsWithOldCertificateClose(t *testing.T) {
 		}
 		metrics, err := registry.Gather()
 		must(err)
+		gauges := map[string]float64{}
 		for _, m := range metrics {
-			if got := m.GetMetric()[0].GetGauge().GetValue(); m.GetName() == "holdfast_certificate_connections" && got != 1 {
-				t.Errorf("got %v connections, want 1", got)
-			}
+			gauges[m.GetName()] = m.GetMetric()[0].GetGauge().GetValue()
+		}
+		if got, ok := gauges["holdfast_certificate_connections"]; got != 1 {
+			t.Errorf("got %v connections (gauge present: %t), want 1", got, ok)
 		}
 
 		must(replace(), store.Reload())

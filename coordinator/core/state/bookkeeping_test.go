@@ -1,6 +1,7 @@
 package state
 
 import (
+	"fmt"
 	"runtime"
 	"testing"
 	"weak"
@@ -79,7 +80,7 @@ func TestForeignHistoryFreezesMap(t *testing.T) {
 		"a node registers again": func(later *partition.Map) Command { return reportOf(later, 3, false) },
 	} {
 		for _, above := range []int{0, 3} {
-			t.Run(name, func(t *testing.T) {
+			t.Run(fmt.Sprintf("%s after %d changes", name, above), func(t *testing.T) {
 				t.Parallel()
 				h, later := newOvertakenCluster(t)
 				for range above {

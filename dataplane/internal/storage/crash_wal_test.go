@@ -22,9 +22,10 @@ func crashWorkload(e *Engine, batches int, acked *atomic.Uint64) {
 	e.CreatePartition(1, lineage)
 	next := uint64(1)
 	for n := range batches {
-		last := next + uint64(n%3)
+		batch := crashBatch(n, next)
+		last := batch[len(batch)-1].Sequence
 		done := make(chan struct{})
-		e.Append(records(1, puts(next, last, 300+n%5*400)...), func() { close(done) })
+		e.Append(records(1, batch...), func() { close(done) })
 		select {
 		case <-done:
 		case <-e.writer.exited:
@@ -33,6 +34,11 @@ func crashWorkload(e *Engine, batches int, acked *atomic.Uint64) {
 		acked.Store(last)
 		next = last + 1
 	}
+}
+
+// crashBatch returns the n-th batch of crashWorkload, which begins at the sequence first.
+func crashBatch(n int, first uint64) []*entry.Entry {
+	return puts(first, first+uint64(n%3), 300+n%5*400)
 }
 
 // wantRecovered opens a directory that a crash has left. It must have all acknowledged entries
@@ -58,8 +64,12 @@ func wantRecovered(t *testing.T, dir, what string, acked uint64) {
 		return
 	}
 
+	var appended []*entry.Entry
+	for n := 0; len(appended) < len(log); n++ {
+		appended = append(appended, crashBatch(n, uint64(len(appended)+1))...)
+	}
 	for i, got := range log {
-		want := puts(uint64(i+1), uint64(i+1), len(got.Value))[0]
+		want := appended[i]
 		if got.Position != want.Position {
 			t.Errorf("%s: entry %d is at %v, want %v", what, i+1, got.Position, want.Position)
 			return
@@ -291,8 +301,12 @@ func TestLastWritesAreWrittenAgain(t *testing.T) {
 	recovered := open(t, o)
 	wantValue(t, recovered.recovered(1).State, "a", "x", 1)
 	for _, path := range files {
-		if info, err := os.Stat(path); err != nil || time.Since(info.ModTime()) > time.Minute {
-			t.Errorf("%s: last written at %v, %v, want now", path, info.ModTime(), err)
+		info, err := os.Stat(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if time.Since(info.ModTime()) > time.Minute {
+			t.Errorf("%s: last written at %v, want now", path, info.ModTime())
 		}
 	}
 }

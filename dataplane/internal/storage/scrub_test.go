@@ -63,6 +63,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 			o := smallOptions(t.TempDir())
 			o.Registerer = registry
 			var reported atomic.Int64
+			reported.Store(-1) // 0 is a partition
 			o.ScrubRate = -1
 			o.OnCorruption = func(id partition.ID, err error) {
 				if !errors.Is(err, ErrCorrupt) {
@@ -85,8 +86,8 @@ func TestScrubFindsCorruption(t *testing.T) {
 			for _, id := range f.partitionIDs() {
 				s.scrubPartition(id)
 			}
-			if reported.Load() != 0 {
-				t.Fatal("scrub of valid files reports corruption")
+			if id := reported.Load(); id != -1 {
+				t.Fatalf("scrub of valid files reports corruption of partition %d", id)
 			}
 			if got := counterValue(t, registry, "holdfast_storage_scrubbed_bytes_total"); got < 4*300*500 {
 				t.Fatalf("scrub read %v bytes, want all files", got)
@@ -94,8 +95,11 @@ func TestScrubFindsCorruption(t *testing.T) {
 
 			flipByteOf(t, partitionPath(filepath.Join(f.dir, "partitions"), 3), text)
 			s.scrubPartition(3)
-			if reported.Load() != 3 || counterValue(t, registry, "holdfast_storage_scrub_errors_total") != 1 {
-				t.Errorf("corruption of %s reported for partition %d, want 3", what, reported.Load())
+			if id := reported.Load(); id != 3 {
+				t.Errorf("corruption of %s reported for partition %d, want 3", what, id)
+			}
+			if got := counterValue(t, registry, "holdfast_storage_scrub_errors_total"); got != 1 {
+				t.Errorf("got %v scrub errors, want 1", got)
 			}
 		})
 	}

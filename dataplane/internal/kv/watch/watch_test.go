@@ -249,10 +249,9 @@ func TestSlowWatchEnds(t *testing.T) {
 
 		fast, _ := w.watch(Request{})
 		w.want(fast, "synced")
-		for i := range 20 {
+		for range 20 {
 			w.put("a", strings.Repeat("x", 100))
 			w.want(fast, "a="+strings.Repeat("x", 100))
-			_ = i
 		}
 
 		close(block)
@@ -303,6 +302,7 @@ func TestSplitKeepsEntriesWhole(t *testing.T) {
 			}})
 		}
 	}
+
 	var got []int
 	for _, part := range split(events) {
 		got = append(got, len(part))

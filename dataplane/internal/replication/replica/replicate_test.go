@@ -95,7 +95,7 @@ func TestEntriesStayBehindLargeEntry(t *testing.T) {
 	put("large", strings.Repeat("v", LargeValue))
 	put("behind", "v")
 	if large, other := countHeld(); large != 4 || other != 2 {
-		t.Errorf("large entry and the next one: got %d large and %d other messages, want 4 and 0", large, other-2)
+		t.Errorf("small, large and small entry: got %d large and %d other messages, want 4 and 2", large, other)
 	}
 
 	held = false
@@ -130,11 +130,13 @@ func TestEntriesAreAcknowledgedOnceAfterSync(t *testing.T) { // W2
 	c.waitUntilServing("n1")
 	c.advance(time.Second)
 	acks := c.countMessages(Ack)
+
 	c.nodes["n2"].stalled = true
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	if *acks != 1 {
 		t.Fatalf("got %d acknowledgements, want 1: from n3, and not from n2, which has not synced", *acks)
 	}
+
 	c.nodes["n2"].stalled = false
 	c.settle()
 	c.want("put", Done)
