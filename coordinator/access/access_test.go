@@ -215,7 +215,7 @@ func TestRejectedChanges(t *testing.T) {
 	} {
 		next, err := policy.Apply(test.change, 99, now)
 		if !errors.Is(err, test.want) || !strings.Contains(err.Error(), test.text) {
-			t.Errorf("%+v: got %v, want %v with %q", test.change, err, test.want, test.text)
+			t.Errorf("%+v: got %q, want an error that wraps %q and contains %q", test.change, err, test.want, test.text)
 		}
 		if next != nil {
 			t.Errorf("%+v: got the policy %+v, want nil", test.change, next)

@@ -113,7 +113,7 @@ func TestArrivingBackupKeepsWhatItSharesWithPrunedOne(t *testing.T) {
 
 		b.copyFrom(from, manifestPath("x"), false)
 		if _, err := nextScheduled(t, s); err != nil {
-			t.Fatal(err)
+			t.Fatalf("the next scheduled backup: %v", err)
 		}
 		if err := check(t, r, "x"); err != nil {
 			t.Errorf("the backup that has arrived: %v", err)

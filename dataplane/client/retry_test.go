@@ -241,7 +241,7 @@ func TestNoWriteRetryNearDeadline(t *testing.T) {
 			t.Errorf("got %d attempts, want 1", n)
 		}
 		if !errors.Is(err, client.ErrNotApplied) {
-			t.Errorf("got %v, want %v", err, client.ErrNotApplied)
+			t.Errorf("got %v, want an error that wraps ErrNotApplied", err)
 		}
 		var e *client.Error
 		if !errors.As(err, &e) || e.Status != 503 {

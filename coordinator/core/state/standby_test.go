@@ -82,7 +82,7 @@ func TestNextNodeOfStandbyFencesTheLastOne(t *testing.T) {
 
 	m, err := before.Apply(partition.NewDelta(before, c.m.Map()))
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("apply the delta: %v", err)
 	}
 	if got := m.StandbyNode(); got != "n2" {
 		t.Fatalf("got standby node %q, want n2", got)

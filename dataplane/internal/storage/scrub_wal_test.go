@@ -163,7 +163,7 @@ func TestScrubReportsUnexpectedWALFile(t *testing.T) {
 	copyFile(t, segmentPaths(t, f.dir)[0], stray)
 
 	if !f.scrubber().scrubWAL() {
-		t.Fatal("the scrub ended")
+		t.Fatal("scrubWAL returns false, want true: the scrub must go on")
 	}
 	if !logged.has(stray) {
 		t.Errorf("no log line names %s", stray)

@@ -60,7 +60,8 @@ func TestReadNeedsViewAndLease(t *testing.T) {
 		t.Fatal("read with a lease not served")
 	}
 	if a.Outcome != replica.Found || string(a.Value) != "v" {
-		t.Errorf("read with a lease: got outcome %d and value %q, want Found and v", a.Outcome, a.Value)
+		t.Errorf("read with a lease: got outcome %d and value %q, want %d (Found) and v",
+			a.Outcome, a.Value, replica.Found)
 	}
 	if a.Lineage != 7 || a.Epoch != 3 {
 		t.Errorf("read with a lease: got lineage %d and epoch %d, want 7 and 3", a.Lineage, a.Epoch)

@@ -162,13 +162,13 @@ func TestConfigurationRoundTrip(t *testing.T) {
 		b := AppendConfiguration(nil, sent)
 		got, rest, err := DecodeConfiguration(append(b, "rest"...))
 		if err != nil {
-			t.Fatal(err)
+			t.Fatalf("DecodeConfiguration: %v", err)
 		}
 		if string(rest) != "rest" {
 			t.Fatalf("got rest %q, want \"rest\"", rest)
 		}
 		if !reflect.DeepEqual(got, sent) {
-			t.Fatalf("got  %+v\nwant %+v", got, sent)
+			t.Fatalf("configuration:\ngot  %+v\nwant %+v", got, sent)
 		}
 	})
 }
