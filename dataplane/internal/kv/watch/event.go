@@ -138,7 +138,7 @@ type message struct {
 	content    atomic.Pointer[Content] // nil once the hub has dropped the message for lack of memory
 	size       int64                   // the bytes that count towards the hub's limit, including the room for encodings
 	ready      chan struct{}           // receives tokens once next is set; see wakeWidth
-	next       *message
+	next       atomic.Pointer[message]
 	wakesCrowd bool // more watches wait for next than there are tokens
 	queued     queuing
 }

@@ -37,7 +37,7 @@ const wakeWidth = 64
 
 // link appends a message to the group's list, and wakes its first watches. The caller holds the hub's lock.
 func (g *group) link(m *message) {
-	g.tail.next = m
+	g.tail.next.Store(m)
 	g.tail.wakesCrowd = g.isCrowd()
 	g.tailReady = g.tail.ready
 	g.tail = m
@@ -142,18 +142,20 @@ func (g *group) flushToTail(now time.Time) (*message, *Offsets) {
 	return g.tail, h.offsetsOf(g)
 }
 
-// maxBookmarkTurns is how many watches may be in the run queue for an idle bookmark. Timers fire whether or not a CPU is
-// free, so on a busy node thousands would otherwise pile up at the hub's lock, and the driver would wait behind them.
-const maxBookmarkTurns = 16
-
 // idleBookmark returns the bookmark for a watch that has waited in vain for a message after last. It returns nil if
 // there is such a message by now, or if an offset is unknown. A crowd gets the bookmark as a message of the group,
 // because the timers of its watches would wake them all at once.
 func (g *group) idleBookmark(last *message, now time.Time) *Content {
+	if last.next.Load() != nil { // the watch is only waiting for its token
+		return nil
+	}
 	h := g.hub
+
+	// Timers fire whether or not a CPU is free. On a busy node, thousands of watches would pile up at the hub's lock,
+	// and the driver would wait behind them. So they take turns, and yield for the same reason as in passToken.
 	h.bookmarkTurns <- struct{}{}
 	defer func() { <-h.bookmarkTurns }()
-	runtime.Gosched() // see passToken
+	runtime.Gosched()
 
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -76,7 +76,7 @@ func NewHub(partitions int, limit int64) *Hub {
 	return &Hub{
 		limit:         limit,
 		wake:          make(chan struct{}, 1),
-		bookmarkTurns: make(chan struct{}, maxBookmarkTurns),
+		bookmarkTurns: make(chan struct{}, wakeWidth),
 		feeds:         make([]feed, partitions),
 		groups:        map[Target]*group{},
 		index:         newIndex(),

@@ -246,7 +246,7 @@ func (w *watch) follow(last *message) error {
 		}
 
 		last.passToken()
-		last = last.next
+		last = last.next.Load()
 		c := last.content.Load()
 		switch {
 		case c == nil: // the hub has dropped the message
