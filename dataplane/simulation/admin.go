@@ -365,9 +365,10 @@ func (c *adminClient) drainNode(n *node) {
 	}
 
 	c.coverage[faultDrain]++
-	c.run(state.SetMembership{Node: n.id, Membership: partition.Draining})
+	id := n.id // the spare machine may run another node, or none, when the drain ends
+	c.run(state.SetMembership{Node: id, Membership: partition.Draining})
 	c.after(c.drawDuration(8*time.Second), func() {
-		c.run(state.SetMembership{Node: n.id, Membership: partition.Active})
+		c.run(state.SetMembership{Node: id, Membership: partition.Active})
 	})
 }
 
