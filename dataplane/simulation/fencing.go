@@ -123,12 +123,17 @@ func (w *world) replaceProcess(n *node) {
 	w.raft.propose(w.duplicateRegistration(n))
 }
 
-// isReplaced reports whether a second process is registering with the node's ID. The coordinators may not know it yet,
-// but the node's replicas are about to leave the in-sync sets. That holds even if the node has restarted meanwhile,
-// because a registration may wait a long time for a leader.
+// isReplaced reports whether a second process has taken the node's ID from its latest process, or may still take it.
+// A pending registration counts even if the node has restarted meanwhile, because it may wait a long time for a leader.
+// A lost registration replaces nothing.
 func (n *node) isReplaced() bool {
-	wasEverReplaced := n.replacedPID != 0
-	return wasEverReplaced && (n.pid == n.replacedPID || n.w.raft.isRegistrationPending(n.id))
+	if n.replacedPID == 0 {
+		return false
+	}
+
+	mapped, known := n.w.raft.machine.Map().Node(n.id)
+	isDiskMapped := known && mapped.Store == n.disk.store
+	return (n.pid == n.replacedPID && !isDiskMapped) || n.w.raft.isRegistrationPending(n.id)
 }
 
 // duplicateRegistration returns the registration of a second process with the node's ID and address, on a new disk.

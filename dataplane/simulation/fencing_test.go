@@ -88,6 +88,28 @@ func TestLostRegistrationStopsNoPrimary(t *testing.T) {
 	}
 }
 
+// A node that counted as replaced forever would rule out the loss of any other disk for the rest of the schedule.
+func TestLostRegistrationReplacesNoNode(t *testing.T) {
+	t.Parallel()
+	checked := 0
+	runScript(t, 1, func(w *world) {
+		n, _, _, ready := w.roles()
+		if !ready {
+			return
+		}
+
+		n.replacedPID = n.pid // no coordinator receives the registration
+		checked++
+		if n.isReplaced() {
+			t.Errorf("%s counts as replaced, although the map still names its disk", n.id)
+		}
+	})
+
+	if checked == 0 {
+		t.Error("no schedule had a primary")
+	}
+}
+
 // Until a second process has registered, the node's copies are about to stop counting. So no other copy may be lost,
 // also after a restart of the node.
 func TestNoDiskIsLostBeforeSecondProcessRegisters(t *testing.T) {
