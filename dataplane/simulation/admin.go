@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -220,7 +221,7 @@ func (a *adminCommand) handleResult(o *state.OperationRecord) {
 	// Coordinators that were restored from a backup have forgotten their replies.
 	remembered := !a.client.raft.wasRestored()
 	if remembered && a.result != nil && *o != *a.result {
-		a.client.fail("%s has the result %+v, and had %+v before", a, *o, *a.result)
+		a.client.fail(violation.AdminCommand, "%s has the result %+v, and had %+v before", a, *o, *a.result)
 	}
 
 	a.result = o
@@ -236,7 +237,7 @@ func (a *adminCommand) handleResult(o *state.OperationRecord) {
 		a.client.logf("%s was %s", a, commandOutcomeNames[outcome])
 	case commandNotApplied:
 		if remembered && outcome == commandApplied {
-			a.client.fail("%s was reported as not applied, and was applied", a)
+			a.client.fail(violation.AdminCommand, "%s was reported as not applied, and was applied", a)
 		}
 	case commandApplied, commandRejected: // the result repeats an earlier one
 	}
@@ -270,7 +271,7 @@ func (a *adminCommand) retryOrGiveUp(failed attemptReply) {
 		a.outcome = commandNotApplied
 		c.coverage[adminNotApplied]++
 		if a.applications > 0 {
-			c.fail("%s is reported as not applied, but was applied", a)
+			c.fail(violation.AdminCommand, "%s is reported as not applied, but was applied", a)
 		}
 	}
 }
@@ -281,9 +282,9 @@ func (a *adminCommand) recordApplied() {
 	switch {
 	case a.client.raft.wasRestored(): // restored coordinators may have forgotten that they applied the command
 	case a.applications > 1:
-		a.client.fail("%s is applied %d times", a, a.applications)
+		a.client.fail(violation.AdminCommand, "%s is applied %d times", a, a.applications)
 	case a.outcome == commandNotApplied || a.outcome == commandRejected:
-		a.client.fail("%s is applied after it was reported as %s", a, commandOutcomeNames[a.outcome])
+		a.client.fail(violation.AdminCommand, "%s is applied after it was reported as %s", a, commandOutcomeNames[a.outcome])
 	}
 }
 

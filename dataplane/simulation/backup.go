@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -175,7 +176,7 @@ func (w *world) checkPointInTime(attempt uint64, points []replica.Point, began u
 		inLog := sequence > 0 && sequence <= uint64(len(t.log)) && t.log[sequence-1].Position == p.Position
 		hashMatches := inLog && (t.hashes[sequence-1] == p.Hash || w.hadCorruptHash(t.id))
 		if !hashMatches || t.log[sequence-1].LoggedAt > p.Now {
-			w.fail("a backup has %s at %+v, which is no committed state", t.id, p)
+			w.fail(violation.Backup, "a backup has %s at %+v, which is no committed state", t.id, p)
 			return 0
 		}
 
@@ -187,7 +188,7 @@ func (w *world) checkPointInTime(attempt uint64, points []replica.Point, began u
 	}
 
 	if from >= until {
-		w.fail("a backup has the partitions at %+v, where they never stood together during its hold: "+
+		w.fail(violation.Backup, "a backup has the partitions at %+v, where they never stood together during its hold: "+
 			"it needs commit %d of the cluster, and lacks commit %d",
 			points, from, until)
 	}
@@ -226,7 +227,7 @@ func (t *groundTruth) commitsAroundTail(tail []*entry.Entry, end uint64) (applie
 // checkBackupProbe checks that a backup was possible after the faults.
 func (w *world) checkBackupProbe() {
 	if w.backupErr != nil && !w.needsOperator() {
-		w.fail("NOT SERVING: no backup found a point in time %v after the last fault: %v",
+		w.fail(violation.Unavailable, "NOT SERVING: no backup found a point in time %v after the last fault: %v",
 			w.recoveryPeriod, w.backupErr)
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // dataBackup is what a backup would contain: the log of each partition up to its point, the position that its primary
@@ -69,7 +70,7 @@ func (b *dataBackup) checkValues(t *groundTruth, store contents) {
 		got, want := restored.find(k.name), store(k.name)
 		present := got != nil
 		if present != want.present || (present && !bytes.Equal(got.value, want.value)) {
-			w.fail("a backup has %+v in %s, want %q (present: %t) as in the reference store",
+			w.fail(violation.Backup, "a backup has %+v in %s, want %q (present: %t) as in the reference store",
 				got, k.name, want.value, want.present)
 		}
 	}
@@ -83,7 +84,7 @@ func (b *dataBackup) checkBranches(t *groundTruth) {
 		case entry.Decide:
 			for _, id := range s.Participants {
 				if findStep(b.logs[id], entry.Prepare, s.ID) == nil {
-					b.w.fail("a backup has %s of %s, but nothing of that transaction in %s", describeEntry(e), t.id, id)
+					b.w.fail(violation.Backup, "a backup has %s of %s, but nothing of that transaction in %s", describeEntry(e), t.id, id)
 				}
 			}
 		case entry.Prepare:
@@ -95,7 +96,7 @@ func (b *dataBackup) checkBranches(t *groundTruth) {
 				want = decide.Step().Branch
 			}
 			if got != want {
-				b.w.fail("a backup ends %s of %s with branch %d, want %d as at its home",
+				b.w.fail(violation.Backup, "a backup ends %s of %s with branch %d, want %d as at its home",
 					describeEntry(e), t.id, got, want)
 			}
 		default: // a Finish is checked with its Prepare, and the other entries choose no branch

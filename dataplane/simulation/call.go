@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -163,7 +164,7 @@ func (c *call) recordOutcome(verdict routing.Verdict, resp *replica.Response) {
 	case routing.OutcomeUnknown: // the outcome remains callUnknown
 		w.coverage[callsOutcomeUnknown]++
 		if c.isRead() {
-			w.fail("%s: a read has an unknown outcome, want a response or unavailable", c)
+			w.fail(violation.Internal, "%s: a read has an unknown outcome, want a response or unavailable", c)
 		}
 	default:
 		c.recordResponse(resp)
@@ -195,7 +196,7 @@ func (c *call) recordResponse(resp *replica.Response) {
 	case replica.InProgress, replica.KeyReused, replica.Overloaded, replica.DiskFull:
 		c.outcome = callNotApplied
 	default:
-		c.w.fail("%s: the client gets outcome %d, which is internal", c, resp.Outcome)
+		c.w.fail(violation.Internal, "%s: the client gets outcome %d, which is internal", c, resp.Outcome)
 	}
 }
 

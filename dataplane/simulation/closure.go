@@ -5,6 +5,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -62,7 +63,7 @@ func (w *world) checkFences(e *entry.Entry) {
 	version, wasSent := w.closures.sentWith[e.Request]
 	for _, f := range w.closures.fences {
 		if wasSent && e.Epoch >= f.epoch && version < f.mapVersion {
-			w.fail("a write that map %d admitted is committed in epoch %d, beyond the fence of map %d",
+			w.fail(violation.Fencing, "a write that map %d admitted is committed in epoch %d, beyond the fence of map %d",
 				version, e.Epoch, f.mapVersion)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -48,24 +49,24 @@ func (k *commandChecker) checkCommand(c state.Command, before, after *partition.
 		k.checkRecovery(v.Partition, seenMap, before)
 	case state.RemoveNode:
 		if n, known := before.Node(v.Node); known && !v.DiskLost && n.Membership != partition.Removing {
-			k.fail("%s is removed while it is %v, want removing", v.Node, n.Membership)
+			k.fail(violation.AdminCommand, "%s is removed while it is %v, want removing", v.Node, n.Membership)
 		}
 	case state.SetWeight:
 		k.checkNodeChange(v.Node, before, after, func(n *partition.Node) { n.Weight = v.Weight })
 	case state.SetMembership:
 		k.checkNodeChange(v.Node, before, after, func(n *partition.Node) { n.Membership = v.Membership })
 		if n, known := before.Node(v.Node); known && !byOperator && n.Membership != v.PreviousMembership {
-			k.fail("the rebalancer changes %s from %v to %v, but it was %v",
+			k.fail(violation.AdminCommand, "the rebalancer changes %s from %v to %v, but it was %v",
 				v.Node, v.PreviousMembership, v.Membership, n.Membership)
 		}
 		k.checkActiveNodes(v, after)
 	case state.SetRebalance:
 		if want := v.Change.ApplyTo(before.Rebalance); after.Rebalance != want {
-			k.fail("the rebalancing settings are %+v, want %+v", after.Rebalance, want)
+			k.fail(violation.AdminCommand, "the rebalancing settings are %+v, want %+v", after.Rebalance, want)
 		}
 	case state.BeginMoves:
 		if before.Rebalance.Paused {
-			k.fail("a move begins while rebalancing is paused")
+			k.fail(violation.AdminCommand, "a move begins while rebalancing is paused")
 		}
 	}
 }
@@ -76,7 +77,7 @@ func (k *commandChecker) checkRecovery(id partition.ID, seenMap, before *partiti
 	seen, _ := seenMap.Partition(id)
 	replaced, _ := before.Partition(id)
 	if seen == nil || !seen.Equal(replaced) {
-		k.fail("a recovery replaces %s, but the operator had read %v", describeConfiguration(replaced), seen)
+		k.fail(violation.AdminCommand, "a recovery replaces %s, but the operator had read %v", describeConfiguration(replaced), seen)
 	}
 }
 
@@ -87,7 +88,7 @@ func (k *commandChecker) checkNodeChange(
 	old, _ := before.Node(id)
 	got, known := after.Node(id)
 	if old == nil || !known {
-		k.fail("a command that changes a setting of %s adds or removes the node", id)
+		k.fail(violation.AdminCommand, "a command that changes a setting of %s adds or removes the node", id)
 		return
 	}
 
@@ -96,7 +97,7 @@ func (k *commandChecker) checkNodeChange(
 	sameSettings := want.Membership == got.Membership && want.Weight == got.Weight
 	sameProcess := want.Store == got.Store && want.IncarnationNumber == got.IncarnationNumber
 	if !sameSettings || !sameProcess {
-		k.fail("%s is %v with weight %v, want %v with %v",
+		k.fail(violation.AdminCommand, "%s is %v with weight %v, want %v with %v",
 			id, got.Membership, got.Weight, want.Membership, want.Weight)
 	}
 }
@@ -111,7 +112,7 @@ func (k *commandChecker) checkActiveNodes(v state.SetMembership, after *partitio
 	}
 
 	if v.Membership != partition.Active && active < after.Settings.ReplicationFactor {
-		k.fail("%s becomes %v, and leaves %d active nodes for %d replicas",
+		k.fail(violation.AdminCommand, "%s becomes %v, and leaves %d active nodes for %d replicas",
 			v.Node, v.Membership, active, after.Settings.ReplicationFactor)
 	}
 }
@@ -126,7 +127,7 @@ func (k *commandChecker) checkVersionChange(a *appliedCommand) {
 
 	switch {
 	case a.after.ClusterVersion < a.before.ClusterVersion:
-		k.fail("%T lowers the cluster version", a.command)
+		k.fail(violation.ClusterVersion, "%T lowers the cluster version", a.command)
 	case a.after.ClusterVersion > a.before.ClusterVersion && isClusterCreated(a.before):
 		k.coverage[clusterVersionsRaised]++
 		k.checkVersionRaise(a.command, a.upgrade, a.after.ClusterVersion)
@@ -134,7 +135,7 @@ func (k *commandChecker) checkVersionChange(a *appliedCommand) {
 
 	isTooOld := func(n partition.Node) bool { return n.HighestClusterVersion < a.after.ClusterVersion }
 	if !a.wasRestored && slices.ContainsFunc(a.after.Nodes, isTooOld) {
-		k.fail("after %T, the map has a node that does not know its cluster version", a.command)
+		k.fail(violation.ClusterVersion, "after %T, the map has a node that does not know its cluster version", a.command)
 	}
 }
 
@@ -146,7 +147,7 @@ func (k *commandChecker) checkVersionRaise(c state.Command, u state.Upgrade, rai
 	_, byOperator := c.(state.AdminCommand)
 	ignoresHold := u.Held && !byOperator
 	if ignoresHold || !coordinatorsReady {
-		k.fail("the cluster version is raised, although it is held or a coordinator does not know it: %+v", u)
+		k.fail(violation.ClusterVersion, "the cluster version is raised, although it is held or a coordinator does not know it: %+v", u)
 	}
 }
 
@@ -154,7 +155,7 @@ func (k *commandChecker) checkVersionRaise(c state.Command, u state.Upgrade, rai
 func (k *commandChecker) checkRecoveredVersion(reports []state.RecoveryReport, before, after *partition.Map) {
 	reportsHigher := func(r state.RecoveryReport) bool { return r.ClusterVersion > after.ClusterVersion }
 	if slices.ContainsFunc(reports, reportsHigher) {
-		k.fail("recover map leaves the cluster version at %d, but a node has reported a higher one",
+		k.fail(violation.ClusterVersion, "recover map leaves the cluster version at %d, but a node has reported a higher one",
 			after.ClusterVersion)
 	}
 	if after.ClusterVersion > before.ClusterVersion {
@@ -166,7 +167,7 @@ func (k *commandChecker) checkRecoveredVersion(reports []state.RecoveryReport, b
 func (k *commandChecker) checkRecoveredSettings(m *partition.Map, reports []state.RecoveryReport) {
 	for i := range reports {
 		if r := &reports[i]; r.Settings.Revision > m.Settings.Revision {
-			k.fail("the recovered map has the settings %+v, but %s has reported %+v", m.Settings, r.Node.ID, r.Settings)
+			k.fail(violation.InvalidMap, "the recovered map has the settings %+v, but %s has reported %+v", m.Settings, r.Node.ID, r.Settings)
 		}
 	}
 }

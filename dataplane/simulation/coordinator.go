@@ -6,6 +6,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/rebalance"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -150,7 +151,7 @@ func (w *world) proposePlacement(m *partition.Map) {
 
 	placed, err := partition.Place(m.Nodes, w.settings, w.random.Uint32)
 	if err != nil {
-		w.fail("the partitions cannot be placed: %v", err)
+		w.fail(violation.Internal, "the partitions cannot be placed: %v", err)
 		return
 	}
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -118,7 +119,7 @@ func (w *world) recreatedBackup() backup {
 	}
 	raw, err := state.Encode(create)
 	if err != nil {
-		w.fail("encode the command that creates the cluster again: %v", err)
+		w.fail(violation.Internal, "encode the command that creates the cluster again: %v", err)
 		return backup{}
 	}
 
@@ -141,7 +142,7 @@ func (w *world) recreatedBackup() backup {
 func (r *raftGroup) startFromBackup(b *backup, marked bool) {
 	m, err := state.Restore(b.machine)
 	if err != nil {
-		r.fail("restore the backup of the coordinators: %v", err)
+		r.fail(violation.Internal, "restore the backup of the coordinators: %v", err)
 		return
 	}
 
@@ -238,17 +239,17 @@ func (r *raftGroup) checkRestoreMarks(a *appliedCommand) {
 	r.restore.reported = r.restore.reported || isMapFrozen(r.machine)
 	isNewChange := a.before != a.after && a.term > r.restore.lastTerm
 	if r.restore.marked == coordinatorCount && !r.restore.reported && isNewChange {
-		r.fail("the coordinators are marked as restored, and apply %T before they freeze the map", a.command)
+		r.fail(violation.AdminCommand, "the coordinators are marked as restored, and apply %T before they freeze the map", a.command)
 	}
 	if !a.wasRestored && isMapFrozen(r.machine) {
-		r.fail("the coordinators freeze their map after %T, but were never restored", a.command)
+		r.fail(violation.AdminCommand, "the coordinators freeze their map after %T, but were never restored", a.command)
 	}
 }
 
 // checkRestoreReported checks at the end that marked coordinators froze their map.
 func (r *raftGroup) checkRestoreReported() {
 	if r.restore.mustFreeze && !r.restore.reported {
-		r.fail("%d coordinators are marked as restored, but the map was never frozen", r.restore.marked)
+		r.fail(violation.AdminCommand, "%d coordinators are marked as restored, but the map was never frozen", r.restore.marked)
 	}
 }
 
@@ -291,14 +292,14 @@ func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
 		toggle := state.SetWeight{Node: id, Weight: partition.Weight(int(n.Weight)%2 + 1)}
 		raw, err := state.EncodeAt(m.Map().ClusterVersion, toggle)
 		if err != nil {
-			r.fail("encode a weight for %s: %v", id, err)
+			r.fail(violation.Internal, "encode a weight for %s: %v", id, err)
 			return
 		}
 
 		e := &logEntry{term: term, command: raw}
 		r.log = append(r.log, e)
 		if result := m.Apply(uint64(len(r.log)), r.codec.decodeCommand(e)); result.Err != nil {
-			r.fail("the restored coordinators reject a weight for %s: %v", id, result.Err)
+			r.fail(violation.Internal, "the restored coordinators reject a weight for %s: %v", id, result.Err)
 			return
 		}
 		e.mapStamp = m.Map().Stamp()

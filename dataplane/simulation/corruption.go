@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -182,7 +183,7 @@ func (w *world) checkCorruptRemoved() {
 			d := &w.machineOf(r.Node).disk.copies[c.ID]
 			isOutvoted := d.hashCorruption != intactHash && len(c.Replicas) > 2
 			if d.unreadable || isOutvoted {
-				w.fail("CORRUPT COPY IN SYNC: %v after the last fault, at %s: %s",
+				w.fail(violation.CorruptCopy, "CORRUPT COPY IN SYNC: %v after the last fault, at %s: %s",
 					w.recoveryPeriod, r.Node, w.describePartition(c.ID))
 			}
 		}

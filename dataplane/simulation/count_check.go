@@ -5,6 +5,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -29,7 +30,7 @@ func (t *groundTruth) recordAck(p *process, epoch partition.Epoch) {
 func (t *groundTruth) checkReplicaCount(by *process, resp *replica.Response) {
 	if resp.Result.Sequence == 0 || resp.Outcome != replica.Done {
 		if resp.Replicas != 0 {
-			t.w.fail("%s counts %d replicas of %s in a response without an entry", by.n.id, resp.Replicas, t.id)
+			t.w.fail(violation.ReplicaCount, "%s counts %d replicas of %s in a response without an entry", by.n.id, resp.Replicas, t.id)
 		}
 		return
 	}
@@ -44,7 +45,7 @@ func (t *groundTruth) checkReplicaCount(by *process, resp *replica.Response) {
 		}
 	}
 	if resp.Replicas > storedBy {
-		t.w.fail("%s says that %d other replicas have sequence %d of %s, but %d had it on disk",
+		t.w.fail(violation.ReplicaCount, "%s says that %d other replicas have sequence %d of %s, but %d had it on disk",
 			by.n.id, resp.Replicas, resp.Result.Sequence, t.id, storedBy)
 	}
 }
@@ -63,6 +64,6 @@ func (t *groundTruth) anyContains(copies []acknowledgedCopy, sequence uint64) bo
 func (t *groundTruth) checkExisted(k *keyHistory, write *entry.Entry) {
 	want := len(k.versions) > 0 && k.versions[len(k.versions)-1].present
 	if write.Existed != want {
-		t.w.fail("%s of %s says that its key had a value: %t, want %t", describeEntry(write), t.id, write.Existed, want)
+		t.w.fail(violation.WrongResult, "%s of %s says that its key had a value: %t, want %t", describeEntry(write), t.id, write.Existed, want)
 	}
 }

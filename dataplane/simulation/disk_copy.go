@@ -5,6 +5,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -39,7 +40,7 @@ func (c *diskCopy) append(d *disk, e *entry.Entry) {
 	case e.Sequence > end && e.Sequence <= c.file.applied.Sequence+1: // the file covers the gap
 		c.log = []*entry.Entry{e}
 	case e.Sequence > end:
-		d.w.fail("the log of %s has a gap: sequence %d follows %d", c.file.id, e.Sequence, end-1)
+		d.w.fail(violation.Divergence, "the log of %s has a gap: sequence %d follows %d", c.file.id, e.Sequence, end-1)
 	case e.Sequence < first: // the file already contains the entry
 		c.log = nil
 	default:

@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -22,7 +23,7 @@ type codec struct {
 func (c *codec) decodeMessage(body []byte) replica.Message {
 	m, rest, err := wire.DecodeMessage(body)
 	if err != nil || len(rest) > 0 {
-		c.fail("decode a message of %d bytes: %d bytes are left, error %v", len(body), len(rest), err)
+		c.fail(violation.Internal, "decode a message of %d bytes: %d bytes are left, error %v", len(body), len(rest), err)
 	}
 	return m
 }
@@ -32,7 +33,7 @@ func (c *codec) decodeMessage(body []byte) replica.Message {
 func (c *codec) decodeOperation(body []byte, now replica.Time) replica.Operation {
 	op, err := wire.DecodeOperation(body, now)
 	if err != nil {
-		c.fail("decode an operation: %v", err)
+		c.fail(violation.Internal, "decode an operation: %v", err)
 	}
 	return op
 }
@@ -42,7 +43,7 @@ func (c *codec) recodeResponse(sent replica.Response) replica.Response {
 	body := recordMessage(c, "response", sent.Outcome, wire.AppendResponse(nil, &sent))
 	received, err := wire.DecodeResponse(body)
 	if err != nil {
-		c.fail("decode a response: %v", err)
+		c.fail(violation.Internal, "decode a response: %v", err)
 	}
 	received.Tag = sent.Tag // the tag is not encoded
 	return received
@@ -53,7 +54,7 @@ func (c *codec) recodeRecord(r entry.Record) entry.Record {
 	if r.Entry != nil {
 		e, rest, err := entry.DecodeEntry(r.Entry.AppendTo(nil))
 		if err != nil || len(rest) > 0 {
-			c.fail("decode a log entry: %d bytes are left, error %v", len(rest), err)
+			c.fail(violation.Internal, "decode a log entry: %d bytes are left, error %v", len(rest), err)
 		}
 		r.Entry = &e
 	}
@@ -61,7 +62,7 @@ func (c *codec) recodeRecord(r entry.Record) entry.Record {
 	if r.Configuration != nil {
 		decoded, rest, err := wire.DecodeConfiguration(wire.AppendConfiguration(nil, r.Configuration))
 		if err != nil || len(rest) > 0 {
-			c.fail("decode a configuration: %d bytes are left, error %v", len(rest), err)
+			c.fail(violation.Internal, "decode a configuration: %d bytes are left, error %v", len(rest), err)
 		}
 		r.Configuration = decoded
 	}
@@ -78,7 +79,7 @@ func recodeAt[M protocol.Message](c *codec, clusterVersion partition.ClusterVers
 	body := recordMessage(c, "protocol", reflect.TypeFor[M](), protocol.EncodeAt(clusterVersion, m))
 	decoded, err := protocol.Decode(body)
 	if err != nil {
-		c.fail("decode a %T: %v", m, err)
+		c.fail(violation.Internal, "decode a %T: %v", m, err)
 		return m
 	}
 	return decoded.(M)
@@ -134,7 +135,7 @@ func (c *codec) recodeMap(current, m *partition.Map, encoding mapEncoding) *part
 	delta := recodeAt(c, m.ClusterVersion, protocol.MapDelta{Delta: partition.NewDelta(current, m)}).Delta
 	next, err := current.Apply(delta)
 	if err != nil {
-		c.fail("apply the delta from map version %d to %d: %v", current.Version, m.Version, err)
+		c.fail(violation.Internal, "apply the delta from map version %d to %d: %v", current.Version, m.Version, err)
 		return m
 	}
 	return next
@@ -144,7 +145,7 @@ func (c *codec) recodeMap(current, m *partition.Map, encoding mapEncoding) *part
 func (c *codec) decodeCommand(e *logEntry) state.Command {
 	command, err := state.Decode(e.command)
 	if err != nil {
-		c.fail("decode a command: %v", err)
+		c.fail(violation.Internal, "decode a command: %v", err)
 	}
 	return state.WithTerm(command, e.term)
 }

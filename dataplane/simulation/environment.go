@@ -3,6 +3,8 @@ package simulation
 import (
 	"fmt"
 	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // environment is what the models of a schedule run in: time, chance, the journal, and the rates of their faults.
@@ -16,21 +18,23 @@ type environment struct {
 
 // journal collects the outcome of a schedule: what happened, how often, and which check failed first.
 type journal struct {
-	clock    *scheduler // the source of timestamps
-	trace    trace
-	coverage Coverage
-	failure  string // the first failed check; see hasFailed
+	clock     *scheduler // the source of timestamps
+	trace     trace
+	coverage  Coverage
+	failure   string         // the first failed check; see hasFailed
+	violation violation.Kind // the kind of that failure
 }
 
 // hasFailed reports whether a check has failed.
 func (j *journal) hasFailed() bool { return j.failure != "" }
 
 // fail records the first failed check. The schedule ends after the current event.
-func (j *journal) fail(format string, args ...any) {
+func (j *journal) fail(kind violation.Kind, format string, args ...any) {
 	if j.hasFailed() {
 		return
 	}
-	j.failure = fmt.Sprintf("%.6f s: ", time.Duration(j.clock.now).Seconds()) + fmt.Sprintf(format, args...)
+	j.violation = kind
+	j.failure = fmt.Sprintf("%.6f s: %v ", time.Duration(j.clock.now).Seconds(), kind) + fmt.Sprintf(format, args...)
 	j.logf("CHECK FAILED %s", j.failure)
 }
 

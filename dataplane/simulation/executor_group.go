@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -194,7 +195,7 @@ func (p *process) handleObservation(o replica.Observation) {
 	case replica.HashesDiffer:
 		w.coverage[hashesDiffer]++
 		if !w.hadCorruptHash(o.Partition) {
-			w.fail("%s finds that copies of %s differ, but all are equal", n.id, o.Partition)
+			w.fail(violation.FalseCorruption, "%s finds that copies of %s differ, but all are equal", n.id, o.Partition)
 		}
 	case replica.LearnerPaused:
 		w.coverage[learnersPaused]++
@@ -208,9 +209,9 @@ func (p *process) handleObservation(o replica.Observation) {
 		w.corruptAt[o.Partition] = w.now
 		wasJustDropped := slices.Contains(p.group(o.Partition).justDropped, o.Partition)
 		if !n.disk.copies[o.Partition].isCorrupt() && !wasJustDropped {
-			w.fail("%s gives up its copy of %s, which is not corrupt: %s", n.id, o.Partition, o.Reason)
+			w.fail(violation.FalseCorruption, "%s gives up its copy of %s, which is not corrupt: %s", n.id, o.Partition, o.Reason)
 		}
 	case replica.InvalidEntries:
-		w.fail("%s sends %s entries of %s with a gap after sequence %d", o.Sender, n.id, o.Partition, o.Sequence)
+		w.fail(violation.Divergence, "%s sends %s entries of %s with a gap after sequence %d", o.Sender, n.id, o.Partition, o.Sequence)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -40,12 +41,12 @@ func (t *groundTruth) checkExpiry(expired *keyVersion, e *entry.Entry) {
 	}
 
 	if !expired.present || expired.write.Expires == entry.Never {
-		w.fail("%s: %q expires at sequence %d, but has no value with a TTL (value present: %v)",
+		w.fail(violation.Expiry, "%s: %q expires at sequence %d, but has no value with a TTL (value present: %v)",
 			t.id, e.Key, e.Sequence, expired.present)
 		return
 	}
 	if expired.write.Expires > e.LoggedAt {
-		w.fail("%s: %q expires at sequence %d in logged time %d, want %d or later",
+		w.fail(violation.Expiry, "%s: %q expires at sequence %d in logged time %d, want %d or later",
 			t.id, e.Key, e.Sequence, e.LoggedAt, expired.write.Expires)
 	}
 
@@ -61,7 +62,7 @@ func (t *groundTruth) checkTTLPassed(c *call) {
 	const rounding = 2 * time.Millisecond // logged time counts whole milliseconds
 	shortest := time.Duration(float64(c.ttl-rounding) / maxClockRate)
 	if age := time.Duration(w.now - c.startedAt); age < shortest {
-		w.fail("%s: the value of %s expires after %v, want at least %v", t.id, c, age, shortest)
+		w.fail(violation.Expiry, "%s: the value of %s expires after %v, want at least %v", t.id, c, age, shortest)
 	}
 }
 
@@ -79,7 +80,7 @@ func (t *groundTruth) checkHorizon(reader *process, v *replica.View) {
 		}
 
 		if logged := primary.LoggedAt(now); v.IsUnexpired(logged, reader.now()) {
-			t.w.fail("%s: %s would serve a value that has expired at primary %s, in logged time %d",
+			t.w.fail(violation.Expiry, "%s: %s would serve a value that has expired at primary %s, in logged time %d",
 				t.id, reader.n.id, n.id, logged)
 		}
 	}
@@ -96,7 +97,7 @@ func (t *groundTruth) checkUnexpired(q *request, v *replica.View, read entry.Ver
 		}
 		longest := time.Duration(float64(read.TimeLeft(version.write.LoggedAt)) / minClockRate)
 		if age := time.Duration(w.now - version.at); age > longest {
-			w.fail("%s finds the value with sequence %d after %v, want at most %v", q, version.sequence, age, longest)
+			w.fail(violation.Expiry, "%s finds the value with sequence %d after %v, want at most %v", q, version.sequence, age, longest)
 		}
 	}
 }
@@ -110,7 +111,7 @@ func (t *groundTruth) checkRefreshed(old *keyVersion, e *entry.Entry) {
 
 	t.w.coverage[valuesRefreshed]++
 	if !old.present || !bytes.Equal(old.value, e.Value) || old.write.Format != e.Format {
-		t.w.fail("%s: sequence %d changes only the expiry of %q, but its value is %q of format %q, "+
+		t.w.fail(violation.WrongResult, "%s: sequence %d changes only the expiry of %q, but its value is %q of format %q, "+
 			"and was %q of format %q (value present: %v)",
 			t.id, e.Sequence, e.Key, e.Value, e.Format, old.value, old.write.Format, old.present)
 	}
@@ -133,7 +134,7 @@ func (t *groundTruth) checkKeptExpiry(old *keyVersion, parent, e *entry.Entry) *
 		chosenBy = old.ttlFrom
 	}
 	if e.Expires != want {
-		t.w.fail("%s: %s gives %q the expiry %d at sequence %d, want %d", t.id, c, e.Key, e.Expires, e.Sequence, want)
+		t.w.fail(violation.Expiry, "%s: %s gives %q the expiry %d at sequence %d, want %d", t.id, c, e.Key, e.Expires, e.Sequence, want)
 	}
 
 	if want != entry.Never {
@@ -151,7 +152,7 @@ func (t *groundTruth) checkKeptInTime(c *call, parent, write *entry.Entry, kept 
 		evaluated = findStep(t.log, entry.Prepare, parent.Step().ID)
 	}
 	if evaluated == nil || kept <= evaluated.LoggedAt {
-		t.w.fail("%s: %s keeps the expiry %d of %q, which has passed in logged time %d",
+		t.w.fail(violation.Expiry, "%s: %s keeps the expiry %d of %q, which has passed in logged time %d",
 			t.id, c, kept, write.Key, write.LoggedAt)
 	}
 }
@@ -206,7 +207,7 @@ func (w *world) checkExpiredRemoved() {
 		}
 
 		if w.isOverdue(t, latest, w.now) && !w.waitsForLostHome(&w.keys[i]) {
-			w.fail("%s: the value of %q has not expired, though its TTL has passed", t.id, name)
+			w.fail(violation.Expiry, "%s: the value of %q has not expired, though its TTL has passed", t.id, name)
 		}
 	}
 }

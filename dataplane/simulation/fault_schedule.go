@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // Fault is one of a schedule's faults. It may have had no effect, for example at a node
@@ -59,7 +61,7 @@ func (w *world) drawFaultKind() int {
 		sum += x
 	}
 	if sum == 0 {
-		w.fail("the weights of all kinds of fault are 0, want at least one above 0")
+		w.fail(violation.Internal, "the weights of all kinds of fault are 0, want at least one above 0")
 	}
 
 	x := w.random.Float64() * sum

@@ -5,6 +5,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -46,7 +47,7 @@ func (g *executorGroup) checkFencedOutput(out *replica.Output) {
 	}
 
 	if len(out.Messages)+len(out.Records)+len(out.Changes)+len(out.SnapshotRequests) > 0 {
-		p.n.w.fail("%s is superseded, but sends %d messages, %d records, %d proposals and %d snapshots, want none",
+		p.n.w.fail(violation.Fencing, "%s is superseded, but sends %d messages, %d records, %d proposals and %d snapshots, want none",
 			p.n.id, len(out.Messages), len(out.Records), len(out.Changes), len(out.SnapshotRequests))
 	}
 
@@ -58,7 +59,7 @@ func (g *executorGroup) checkFencedOutput(out *replica.Output) {
 	for i := range out.Responses {
 		resp := &out.Responses[i]
 		if resp.Outcome != replica.Unknown && resp.Outcome != replica.NotPrimary && resp.Outcome != replica.TimedOut {
-			p.n.w.fail("%s is superseded, but responds to an operation on %s with outcome %d",
+			p.n.w.fail(violation.Fencing, "%s is superseded, but responds to an operation on %s with outcome %d",
 				p.n.id, resp.Partition, resp.Outcome)
 		}
 	}
@@ -67,7 +68,7 @@ func (g *executorGroup) checkFencedOutput(out *replica.Output) {
 // checkFencedRead checks that a superseded process serves no read from its own copy.
 func (p *process) checkFencedRead(q *request) {
 	if p.superseded {
-		p.n.w.fail("%s is superseded, but serves %s from its own copy", p.n.id, q.call)
+		p.n.w.fail(violation.Fencing, "%s is superseded, but serves %s from its own copy", p.n.id, q.call)
 	}
 }
 

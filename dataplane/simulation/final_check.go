@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -26,7 +27,7 @@ func (w *world) checkFinalState() {
 	}
 	if !w.raft.machine.Map().Placed() {
 		if !w.isRecoveryLeftToOperator() {
-			w.fail("NOT SERVING: the map has no partitions %v after the last fault", w.recoveryPeriod)
+			w.fail(violation.Unavailable, "NOT SERVING: the map has no partitions %v after the last fault", w.recoveryPeriod)
 		}
 		w.checkHistories()
 		return
@@ -55,7 +56,7 @@ func (w *world) checkProbes(calls []*call, when string) {
 	for _, c := range calls {
 		failed := c.outcome == callUnknown || c.outcome == callNotApplied
 		if c.probe && failed && !w.mayFail(c) {
-			w.fail("NOT SERVING: %s through %s, %s, ended with %q, want a response; %s",
+			w.fail(violation.Unavailable, "NOT SERVING: %s through %s, %s, ended with %q, want a response; %s",
 				c, c.node.id, when, callOutcomeNames[c.outcome], w.describePartition(c.key.partition))
 			return
 		}
@@ -155,7 +156,7 @@ func (w *world) checkFullyReplicated() {
 		isDelayed := w.isReadmissionDelayed(c) || w.hasDelayedLearner(c)
 		hadTimeToRepair := w.now > w.corruptAt[c.ID].add(recoveryTime) // corruption may be found after the faults
 		if !isDelayed && hadTimeToRepair {
-			w.fail("NOT FULLY REPLICATED: %v after the last fault, %d replicas are in sync, want %d: %s",
+			w.fail(violation.Unavailable, "NOT FULLY REPLICATED: %v after the last fault, %d replicas are in sync, want %d: %s",
 				w.recoveryPeriod, len(c.Replicas), want, w.describePartition(c.ID))
 			return
 		}

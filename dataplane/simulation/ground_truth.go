@@ -4,6 +4,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -108,12 +109,12 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 	}
 
 	if err := model.CheckApplied(t.log, e); err != nil {
-		w.fail("%s applies %s to %s: %v", by.owner.n.id, describeEntry(e), t.id, err)
+		w.fail(violation.Of(err), "%s applies %s to %s: %v", by.owner.n.id, describeEntry(e), t.id, err)
 		return
 	}
 	if isCommitted := e.Sequence <= uint64(len(t.log)); isCommitted {
 		if t.hashes[e.Sequence-1] != by.hash {
-			w.fail("%s has a different state of %s after sequence %d than other replicas",
+			w.fail(violation.Divergence, "%s has a different state of %s after sequence %d than other replicas",
 				by.owner.n.id, t.id, e.Sequence)
 		}
 		return
@@ -173,11 +174,11 @@ func (t *groundTruth) recordRequest(e *entry.Entry) {
 
 	w := t.w
 	if at, twice := t.requests[e.Request]; twice {
-		w.fail("request %d of store %s is applied twice to %s: at sequences %d and %d",
+		w.fail(violation.Duplicate, "request %d of store %s is applied twice to %s: at sequences %d and %d",
 			e.Request.Counter, e.Request.Origin, t.id, at, e.Sequence)
 	}
 	if c := t.notApplied[e.Request]; c != nil && c.startedAt >= t.recoveredAt {
-		w.fail("%s returned \"not applied\", but is applied at sequence %d", c, e.Sequence)
+		w.fail(violation.FalseRejection, "%s returned \"not applied\", but is applied at sequence %d", c, e.Sequence)
 	}
 	t.requests[e.Request] = e.Sequence
 }
@@ -200,7 +201,7 @@ func (t *groundTruth) checkCopies(when string) {
 		return d.copies[t.id].matchCommitted(t), true
 	})
 	if err != nil {
-		w.fail("%s, %s: %v", t.id, when, err)
+		w.fail(violation.LostWrite, "%s, %s: %v", t.id, when, err)
 	}
 }
 
@@ -229,7 +230,7 @@ func (t *groundTruth) checkEnoughDisks() {
 		want = w.lowestMinInSync
 	}
 	if disks < want {
-		w.fail("%s commits sequence %d with the entry on %d disks, want at least %d", t.id, len(t.log), disks, want)
+		w.fail(violation.LostWrite, "%s commits sequence %d with the entry on %d disks, want at least %d", t.id, len(t.log), disks, want)
 	}
 }
 
@@ -245,7 +246,7 @@ func (w *world) checkCommitted() {
 		t.committedBy = nil
 		s, ok := by.replicasWith(t.id).Status(t.id)
 		if !ok {
-			w.fail("%s commits an entry of %s, but has no replica of it", by.n.id, t.id)
+			w.fail(violation.Internal, "%s commits an entry of %s, but has no replica of it", by.n.id, t.id)
 			continue
 		}
 		t.checkExclusive(by, s.Epoch)
@@ -269,7 +270,7 @@ func (t *groundTruth) checkExclusive(p *process, epoch partition.Epoch) {
 		}
 		err := model.CheckReader(n.process.views[t.id], n.process.now(), logEnd, epoch, uint64(len(t.log)))
 		if err != nil {
-			w.fail("%s serves %s beside %s: %v", p.n.id, t.id, n.id, err)
+			w.fail(violation.StaleRead, "%s serves %s beside %s: %v", p.n.id, t.id, n.id, err)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // historyTimeout bounds the check of one key's history, in real time. Histories that take
@@ -130,7 +131,7 @@ func (w *world) checkHistories() {
 			w.coverage[historiesUndecided]++
 		}
 		if verdict == porcupine.Illegal {
-			w.fail("the history of %s is not linearizable", k.name)
+			w.fail(violation.WrongResult, "the history of %s is not linearizable", k.name)
 			for _, s := range histories[k] {
 				c := s.call
 				w.logf("  %v to %v: %s: %s, sequence %d",

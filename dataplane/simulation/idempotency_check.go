@@ -3,13 +3,14 @@ package simulation
 import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // checkIdempotency checks that an entry carries the Idempotency-Key of its request, and that no two
 // committed entries share a key within the time for which keys are remembered (rule Q2).
 func (t *groundTruth) checkIdempotency(e *entry.Entry) {
 	if c := t.w.callsByRequest[e.Request]; c != nil && !model.SameIdempotency(e.Idempotency, c.idempotency) {
-		t.w.fail("%s is applied at sequence %d of %s without its Idempotency-Key", c, e.Sequence, t.id)
+		t.w.fail(violation.Duplicate, "%s is applied at sequence %d of %s without its Idempotency-Key", c, e.Sequence, t.id)
 	}
 	if e.Idempotency == nil {
 		return
@@ -18,7 +19,7 @@ func (t *groundTruth) checkIdempotency(e *entry.Entry) {
 	entries := t.idempotent[e.Idempotency.ID]
 	if n := len(entries); n > 0 && entries[n-1].LoggedAt+idempotencyRetention > e.LoggedAt {
 		earlier := entries[n-1]
-		t.w.fail("%s: idempotency key %x is applied twice: at sequence %d (logged time %d) and %d (logged time %d)",
+		t.w.fail(violation.Duplicate, "%s: idempotency key %x is applied twice: at sequence %d (logged time %d) and %d (logged time %d)",
 			t.id, e.Idempotency.ID[:8], earlier.Sequence, earlier.LoggedAt, e.Sequence, e.LoggedAt)
 	}
 
@@ -37,7 +38,7 @@ func (t *groundTruth) checkOtherHomes(decide *entry.Entry) {
 		for _, earlier := range other.idempotent[decide.Idempotency.ID] {
 			isRemembered := lock != nil && earlier.LoggedAt+idempotencyRetention > lock.LoggedAt
 			if isRemembered && earlier.Idempotency.Fingerprint == decide.Idempotency.Fingerprint {
-				t.w.fail("idempotency key %x is applied twice: with the homes %s and %s",
+				t.w.fail(violation.Duplicate, "idempotency key %x is applied twice: with the homes %s and %s",
 					decide.Idempotency.ID[:8], id, t.id)
 			}
 		}

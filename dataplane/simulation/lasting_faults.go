@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -141,7 +142,7 @@ func (w *world) loseMachine(nodes []*node) []*node {
 	// A clean stop records the logs as verified, so the coordinators must not have to accept an unverified one.
 	w.runFor(lastingRecoveryTime)
 	if o.isClean && w.coverage[logsAccepted] > acceptedBefore {
-		w.fail("NOT SERVING: a partition has waited for %s after a clean stop", absent.id)
+		w.fail(violation.Unavailable, "NOT SERVING: a partition has waited for %s after a clean stop", absent.id)
 	}
 	return nodes
 }

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -65,7 +66,7 @@ func (t *groundTruth) checkList(by *process, listed *replicaState, seen uint64) 
 		return // an unsafe recovery discarded what clients had seen
 	}
 	if listed.applied.Sequence < seen {
-		t.w.fail("%s lists %s as it was at sequence %d, but a client had seen sequence %d before",
+		t.w.fail(violation.StaleRead, "%s lists %s as it was at sequence %d, but a client had seen sequence %d before",
 			by.n.id, t.id, listed.applied.Sequence, seen)
 	}
 
@@ -78,13 +79,13 @@ func (t *groundTruth) checkList(by *process, listed *replicaState, seen uint64) 
 		present++
 		want := versions[len(versions)-1].sequence
 		if v := listed.find([]byte(name)); v == nil || v.version.Sequence != want {
-			t.w.fail("%s lists %s as it was at sequence %d, without the value of %s from sequence %d",
+			t.w.fail(violation.WrongResult, "%s lists %s as it was at sequence %d, without the value of %s from sequence %d",
 				by.n.id, t.id, listed.applied.Sequence, name, want)
 		}
 	}
 
 	if present != len(listed.values) {
-		t.w.fail("%s lists %d keys of %s at sequence %d, want %d",
+		t.w.fail(violation.WrongResult, "%s lists %d keys of %s at sequence %d, want %d",
 			by.n.id, len(listed.values), t.id, listed.applied.Sequence, present)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -52,7 +53,7 @@ func (p *process) adoptMap(m *partition.Map) {
 func (p *process) persistAcceptance(m *partition.Map) {
 	n := p.n
 	if n.runsOnRestoredDisk() {
-		n.w.fail("%s: incarnation %v is accepted, but its directory was restored from before incarnation %v",
+		n.w.fail(violation.Fencing, "%s: incarnation %v is accepted, but its directory was restored from before incarnation %v",
 			n.id, p.self.Incarnation, n.originalDisk.incarnations.latest)
 	}
 	n.disk.raiseClusterVersion(m.ClusterVersion)

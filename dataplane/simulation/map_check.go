@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -35,7 +36,7 @@ func (w *world) checkMapChange(c state.Command, reports []state.RecoveryReport, 
 	w.closures.noteFence(before, after)
 	w.trace.mix(uint64(w.now), after.Version)
 	if err := after.Validate(); err != nil {
-		w.fail("the map is invalid after %T: %v", c, err)
+		w.fail(violation.InvalidMap, "the map is invalid after %T: %v", c, err)
 	}
 
 	for i := range min(len(before.Partitions), len(after.Partitions)) {
@@ -55,13 +56,13 @@ func (w *world) checkPartitionChange(old, next *partition.Configuration, recover
 
 	switch {
 	case next.Epoch < old.Epoch:
-		w.fail("the epoch of %s goes back from %d to %d", next.ID, old.Epoch, next.Epoch)
+		w.fail(violation.InvalidMap, "the epoch of %s goes back from %d to %d", next.ID, old.Epoch, next.Epoch)
 	case next.Epoch > old.Epoch+1 && !recovers && !w.closures.isFence(next.Epoch):
-		w.fail("one command raises the epoch of %s from %d to %d, want by 1", next.ID, old.Epoch, next.Epoch)
+		w.fail(violation.InvalidMap, "one command raises the epoch of %s from %d to %d, want by 1", next.ID, old.Epoch, next.Epoch)
 	case next.Lineage != old.Lineage && w.mayChangeLineage(): // nothing may be lost
 		w.coverage[faultNewLineage]++
 	case next.Lineage != old.Lineage && !w.profile.unsafeRecovery && !recovers:
-		w.fail("%s has a new lineage without an unsafe recovery", next.ID)
+		w.fail(violation.InvalidMap, "%s has a new lineage without an unsafe recovery", next.ID)
 	case next.Lineage != old.Lineage:
 		w.coverage[unsafeRecoveries]++
 		w.truth[next.ID].startLineage(old, next)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // send sends a message on the link to its node, if there is one.
@@ -94,6 +95,6 @@ func (w *world) checkMessageRate() {
 		w.sentBeforeSecond = w.coverage[messagesSent]
 	}
 	if w.coverage[messagesSent]-w.sentBeforeSecond > maxMessagesPerSecond {
-		w.fail("replicas sent more than %d messages in one second", maxMessagesPerSecond)
+		w.fail(violation.Limit, "replicas sent more than %d messages in one second", maxMessagesPerSecond)
 	}
 }

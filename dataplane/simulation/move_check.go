@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -44,7 +45,7 @@ func (k *moveChecker) recordPlan(m *partition.Map, o partition.PlanOptions, c st
 	plan := partition.Plan(m, o)
 	for _, move := range c.Moves {
 		if !slices.Contains(plan, move) {
-			k.fail("the leader begins %v, which is not in its plan %v", move, plan)
+			k.fail(violation.Placement, "the leader begins %v, which is not in its plan %v", move, plan)
 		}
 
 		r := route{plannedFrom: m, start: m.Partitions[move.Partition].Nodes()}
@@ -90,7 +91,7 @@ func (k *moveChecker) checkCompleted(move partition.Move, c *partition.Configura
 	}
 
 	if r.plannedFrom.IsWeakened(r.start, now, r.goal) {
-		k.fail("WEAKENED: %v leaves the replicas on %v, between %v and %v", move, now, r.start, r.goal)
+		k.fail(violation.Placement, "WEAKENED: %v leaves the replicas on %v, between %v and %v", move, now, r.start, r.goal)
 	}
 
 	if earlier, isHalfway := k.unreachedGoals[c.ID]; isHalfway && !slices.Equal(earlier, r.goal) {

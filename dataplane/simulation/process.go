@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -121,7 +122,7 @@ func (p *process) tick() {
 			g.Tick(now)
 		}
 		if err := g.CheckSkipped(now); err != nil {
-			w.fail("%s: %v", p.n.id, err)
+			w.fail(violation.Internal, "%s: %v", p.n.id, err)
 		}
 
 		p.checkLearnerLimit(g)
@@ -183,7 +184,7 @@ func (p *process) endCopy(id partition.ID) {
 	m := w.raft.machine.Map()
 	if c, placed := m.Partition(id); placed && !w.raft.restore.mapBehind && n.isLatestIn(m) {
 		if err := model.CheckDiscard(c, partition.Replica{Node: n.id, Store: p.self.Store}); err != nil {
-			w.fail("%s: %v", id, err)
+			w.fail(violation.LostWrite, "%s: %v", id, err)
 		}
 	}
 
@@ -216,7 +217,7 @@ func (p *process) Publish(id partition.ID, view *replica.View) {
 	p.views[id] = view
 
 	if old != nil && view != nil && view.Epoch < old.Epoch {
-		w.fail("%s publishes epoch %d of %s after epoch %d", p.n.id, view.Epoch, id, old.Epoch)
+		w.fail(violation.Internal, "%s publishes epoch %d of %s after epoch %d", p.n.id, view.Epoch, id, old.Epoch)
 	}
 	wasServing := old != nil && old.Serving
 	if view != nil && view.Serving && !wasServing {

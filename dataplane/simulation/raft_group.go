@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -71,7 +72,7 @@ const fullCheckInterval = 32
 // commit records that the leader of a term has committed its log up to here. It calls check after each new command.
 func (r *raftGroup) commit(term uint64, log []*logEntry, check func(*appliedCommand)) {
 	if known := min(len(r.log), len(log)); known > 0 && log[known-1] != r.log[known-1] {
-		r.fail("two leaders commit different entries at index %d", known)
+		r.fail(violation.Coordinators, "two leaders commit different entries at index %d", known)
 		return
 	}
 
@@ -97,7 +98,7 @@ func (r *raftGroup) commit(term uint64, log []*logEntry, check func(*appliedComm
 // checkLeader checks that a new leader stores all committed entries.
 func (r *raftGroup) checkLeader(c *coordinator) {
 	if n := len(r.log); n > 0 && (len(c.log) < n || c.log[n-1] != r.log[n-1]) {
-		r.fail("%s is elected, but its log of %d entries lacks some of the %d committed ones",
+		r.fail(violation.Coordinators, "%s is elected, but its log of %d entries lacks some of the %d committed ones",
 			c.name(), len(c.log), n)
 	}
 }
@@ -126,7 +127,7 @@ func (r *raftGroup) applyCommitted(e *logEntry) *appliedCommand {
 
 	result, err := r.machine.ApplyEntry(e.term, uint64(len(r.log)), e.time, e.command)
 	if err != nil {
-		r.fail("apply %T: %v", a.command, err)
+		r.fail(violation.Internal, "apply %T: %v", a.command, err)
 	}
 	a.result = result
 	a.after = r.machine.Map()
@@ -138,10 +139,10 @@ func (r *raftGroup) applyCommitted(e *logEntry) *appliedCommand {
 func (r *raftGroup) checkCoordinatorsEqual() {
 	for _, c := range r.coordinators {
 		if !c.voter || c.isDiskLost {
-			r.fail("NOT SERVING: the lost coordinator %s was not replaced", c.name())
+			r.fail(violation.Unavailable, "NOT SERVING: the lost coordinator %s was not replaced", c.name())
 		}
 		if behind := len(r.log) - c.applied; behind > fullCheckInterval {
-			r.fail("NOT SERVING: %s has not applied %d of %d entries, want at most %d",
+			r.fail(violation.Unavailable, "NOT SERVING: %s has not applied %d of %d entries, want at most %d",
 				c.name(), behind, len(r.log), fullCheckInterval)
 		}
 
@@ -154,7 +155,7 @@ func (r *raftGroup) checkCoordinatorsEqual() {
 			}
 		}
 		if !r.hasFailed() && snapshotHash(c.machine) != snapshotHash(r.machine) {
-			r.fail("the state of %s differs from the other coordinators' after all %d entries", c.name(), c.applied)
+			r.fail(violation.Coordinators, "the state of %s differs from the other coordinators' after all %d entries", c.name(), c.applied)
 		}
 	}
 }

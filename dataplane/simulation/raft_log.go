@@ -5,6 +5,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // enqueueTimeout is how long a proposal may wait for Raft's main loop, as in the
@@ -31,7 +32,7 @@ func (c *coordinator) propose(command state.Command, reply func(*state.Result)) 
 
 	raw, err := state.EncodeAt(c.machine.Map().ClusterVersion, command)
 	if err != nil {
-		w.fail("encode %T: %v", command, err)
+		w.fail(violation.Internal, "encode %T: %v", command, err)
 		return
 	}
 

@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -83,7 +84,7 @@ func (r *reference) latest(name []byte) keyVersion {
 func (r *reference) write(v keyVersion) *referenceVersion {
 	name := v.write.Key
 	if r.latest(name).sequence == awaitsFinish {
-		r.w.fail("%s is written, but its partition lacks the write of a transaction that has committed before", name)
+		r.w.fail(violation.TornTransaction, "%s is written, but its partition lacks the write of a transaction that has committed before", name)
 	}
 	added := &referenceVersion{keyVersion: v, key: r.w.keyNamed(name), since: r.moment()}
 	r.versions[string(name)] = append(r.versions[string(name)], added)
@@ -97,15 +98,18 @@ func (r *reference) transact(e *entry.Entry) {
 
 	// A late attempt may arrive after the remembered result has expired.
 	isReplayed := c.outcome == callApplied && e.Kind == entry.Transaction
-	if c.committedAs != nil || (c.outcome != callUnknown && !isReplayed) {
-		w.fail("%s commits with %s, but has committed or ended before: %s",
+	switch {
+	case c.committedAs != nil:
+		w.fail(violation.Duplicate, "%s commits with %s, but has committed before", c, describeEntry(e))
+	case c.outcome != callUnknown && !isReplayed:
+		w.fail(violation.FalseRejection, "%s commits with %s, but has ended before: %s",
 			c, describeEntry(e), callOutcomeNames[c.outcome])
 	}
 	c.committedAs = e
 
 	want, writes := r.at(r.moment()).evaluate(c.transaction)
 	if got, err := transaction.DecodeResult([]byte(e.Result().Details)); err != nil || !sameResult(got, want) {
-		w.fail("%s commits with the result %+v (error %v), want %+v", c, got, err, want)
+		w.fail(violation.WrongResult, "%s commits with the result %+v (error %v), want %+v", c, got, err, want)
 	}
 
 	for _, v := range writes {
@@ -138,7 +142,7 @@ func (r *reference) checkResponse(c *call, resp *replica.Response) {
 
 	switch {
 	case c.committedAs != nil && c.outcome != callApplied:
-		r.w.fail("%s ends with %q, but has committed with %s",
+		r.w.fail(violation.FalseRejection, "%s ends with %q, but has committed with %s",
 			c, callOutcomeNames[c.outcome], describeEntry(c.committedAs))
 	case c.outcome == callNotApplied: // the response reveals nothing about the store
 	case c.outcome == callDecided:
@@ -169,9 +173,18 @@ func (r *reference) checkRead(c *call) {
 		}
 		return c.sequence == noValue
 	})
-	if !fits {
-		r.w.fail("%s returns sequence %d, which the reference store has not had since the call", c, c.sequence)
+	if fits {
+		return
 	}
+
+	kind := violation.StaleRead
+	switch {
+	case c.sequence == noValue: // an absence has no sequence, so it may be old or uncommitted
+		kind |= violation.DirtyRead
+	case c.sequence > uint64(len(r.w.truth[c.key.partition].log)):
+		kind = violation.DirtyRead
+	}
+	r.w.fail(kind, "%s returns sequence %d, which the reference store has not had since the call", c, c.sequence)
 }
 
 // checkDecided checks a transaction that has written nothing.
@@ -182,7 +195,7 @@ func (r *reference) checkDecided(c *call, resp *replica.Response) {
 		return len(writes) == 0 && sameResult(got, want)
 	})
 	if !fits {
-		r.w.fail("%s has the result %+v (error %v), which the reference store has not given since the call",
+		r.w.fail(violation.WrongResult, "%s has the result %+v (error %v), which the reference store has not given since the call",
 			c, got, err)
 	}
 	if c.idempotency != nil {
@@ -197,7 +210,7 @@ func (r *reference) checkNotRemembered(c *call) {
 			committedBeforeCall := home.commitNumbers[first.Sequence-1] <= c.startMoment
 			isRemembered := first.LoggedAt+idempotencyRetention > home.log[len(home.log)-1].LoggedAt
 			if committedBeforeCall && isRemembered {
-				r.w.fail("%s is evaluated, but %s has committed with its Idempotency-Key", c, describeEntry(first))
+				r.w.fail(violation.Duplicate, "%s is evaluated, but %s has committed with its Idempotency-Key", c, describeEntry(first))
 			}
 		}
 	}
@@ -212,12 +225,12 @@ func (r *reference) checkAcknowledged(c *call, resp *replica.Response) {
 		e = c.committedAs
 	}
 	if e == nil || e.Result() != resp.Result {
-		w.fail("%s is acknowledged with %+v, but has not committed with that result", c, resp.Result)
+		w.fail(violation.WrongResult, "%s is acknowledged with %+v, but has not committed with that result", c, resp.Result)
 	}
 
 	for _, v := range r.commits[e] {
 		if v.sequence == awaitsFinish {
-			w.fail("%s is acknowledged, but a list of %s would lack its write of %s", c, v.key.partition, v.key.name)
+			w.fail(violation.TornTransaction, "%s is acknowledged, but a list of %s would lack its write of %s", c, v.key.partition, v.key.name)
 		}
 		w.truth[v.key.partition].recordSeen(v.key.name, v.sequence)
 	}
@@ -230,7 +243,7 @@ func (r *reference) checkComplete() {
 	}
 	for _, k := range r.w.keys {
 		if r.latest(k.name).sequence == awaitsFinish {
-			r.w.fail("%s has never got a committed transaction's write of %s", k.partition, k.name)
+			r.w.fail(violation.TornTransaction, "%s has never got a committed transaction's write of %s", k.partition, k.name)
 		}
 	}
 }

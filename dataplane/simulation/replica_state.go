@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -209,7 +210,7 @@ func (s *replicaState) Apply(entries []*entry.Entry) {
 
 	for _, e := range entries {
 		if e.Sequence != s.applied.Sequence+1 {
-			s.w.fail("%s applies sequence %d of %s after sequence %d",
+			s.w.fail(violation.Divergence, "%s applies sequence %d of %s after sequence %d",
 				s.owner.n.id, e.Sequence, s.id, s.applied.Sequence)
 			return
 		}

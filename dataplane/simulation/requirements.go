@@ -1,6 +1,10 @@
 package simulation
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
+)
 
 // requirement is a condition that a schedule must meet for some kinds of fault to have an
 // effect.
@@ -79,7 +83,7 @@ func (p *profile) checkRequirements(j *journal) {
 		}
 		for _, kind := range r.kinds {
 			if p.faultWeights[kind] > 0 {
-				j.fail("fault %q has no effect in this schedule: it needs %s", faultTable[kind].name, r.name)
+				j.fail(violation.Internal, "fault %q has no effect in this schedule: it needs %s", faultTable[kind].name, r.name)
 			}
 		}
 	}
@@ -88,7 +92,7 @@ func (p *profile) checkRequirements(j *journal) {
 // checkOnlyFaults fails a schedule that was asked for a fault number that does not exist.
 func (w *world) checkOnlyFaults() {
 	if len(w.onlyFaults) > 0 && slices.Max(w.onlyFaults) >= w.nextFault {
-		w.fail("there is no fault %d: the schedule's faults have the numbers 0 to %d",
+		w.fail(violation.Internal, "there is no fault %d: the schedule's faults have the numbers 0 to %d",
 			slices.Max(w.onlyFaults), w.nextFault-1)
 	}
 }

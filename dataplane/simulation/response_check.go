@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // checkResponse checks a primary's response to a write: the write must be committed, with the
@@ -28,11 +29,11 @@ func (t *groundTruth) checkResponse(q *request, resp replica.Response) {
 		return // an old primary replays the result of a write that an unsafe recovery has lost
 	}
 	if !isCommitted {
-		w.fail("%s is acknowledged at sequence %d, but was never committed", q.call, resp.Result.Sequence)
+		w.fail(violation.LostWrite, "%s is acknowledged at sequence %d, but was never committed", q.call, resp.Result.Sequence)
 		return
 	}
 	if sequence != resp.Result.Sequence || t.log[sequence-1].Existed != resp.Result.Existed {
-		w.fail("%s returned %+v, but was applied at sequence %d: %s",
+		w.fail(violation.WrongResult, "%s returned %+v, but was applied at sequence %d: %s",
 			q.call, resp.Result, sequence, describeEntry(t.log[sequence-1]))
 	}
 }
@@ -41,7 +42,7 @@ func (t *groundTruth) checkResponse(q *request, resp replica.Response) {
 // applied.
 func (t *groundTruth) recordNotApplied(c *call) {
 	if at, ok := t.requests[c.request]; ok {
-		t.w.fail("%s returned \"not applied\", but was applied at sequence %d", c, at)
+		t.w.fail(violation.FalseRejection, "%s returned \"not applied\", but was applied at sequence %d", c, at)
 	}
 	t.notApplied[c.request] = c
 }
@@ -71,9 +72,9 @@ func (t *groundTruth) checkReturned(c *call) {
 
 	switch {
 	case seen == nil && c.sequence != noValue: // noValue needs no version, because every key starts without a value
-		w.fail("%s returns sequence %d, which was never committed", c, c.sequence)
+		w.fail(violation.DirtyRead, "%s returns sequence %d, which was never committed", c, c.sequence)
 	case replacedAt <= c.keySeenBefore: // a client had seen the newer version before the call
-		w.fail("%s returns sequence %d, but a client had seen sequence %d before the call, and %d replaced it",
+		w.fail(violation.StaleRead, "%s returns sequence %d, but a client had seen sequence %d before the call, and %d replaced it",
 			c, c.sequence, c.keySeenBefore, replacedAt)
 	}
 }
@@ -96,7 +97,7 @@ func (k *keyHistory) findSeen(sequence uint64) (seen *keyVersion, replacedAt uin
 // checkReadValue checks that a read has returned the bytes and the format of a version.
 func (c *call) checkReadValue(v *keyVersion) {
 	if !bytes.Equal(v.value, c.readValue) || v.write.Format != c.readFormat {
-		c.w.fail("%s returns %q of format %q, but the value with sequence %d is %q of format %q",
+		c.w.fail(violation.WrongResult, "%s returns %q of format %q, but the value with sequence %d is %q of format %q",
 			c, c.readValue, c.readFormat, v.sequence, v.value, v.write.Format)
 	}
 }
@@ -105,7 +106,7 @@ func (c *call) checkReadValue(v *keyVersion) {
 func (t *groundTruth) checkNotOverdue(k *keyHistory, c *call) {
 	for i := range k.versions {
 		if v := &k.versions[i]; v.sequence == c.sequence && t.w.isOverdue(t, v, c.startedAt) {
-			t.w.fail("%s finds the value with sequence %d, whose TTL has passed", c, c.sequence)
+			t.w.fail(violation.Expiry, "%s finds the value with sequence %d, whose TTL has passed", c, c.sequence)
 		}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // The parts of a schedule, in virtual time.
@@ -33,9 +35,10 @@ type Options struct {
 // Result is the outcome of a schedule.
 type Result struct {
 	Seed      uint64
-	Failure   string   // the first failed check with its virtual time; Failure is empty if none failed
-	Hash      uint64   // the hash of all events, which is equal for two runs of a seed
-	Trace     []string // the last 20,000 events, oldest first, if Options.Trace is set
+	Failure   string         // the first failed check with its virtual time; Failure is empty if none failed
+	Violation violation.Kind // the kind of that failure, or 0
+	Hash      uint64         // the hash of all events, which is equal for two runs of a seed
+	Trace     []string       // the last 20,000 events, oldest first, if Options.Trace is set
 	Coverage  Coverage
 	Faults    []Fault    // the injected faults, in order
 	Recording *Recording // nil without Options.Record, and if the cluster version was raised
@@ -81,6 +84,7 @@ func run(o Options, adjust func(w *world)) Result {
 	return Result{
 		Seed:       o.Seed,
 		Failure:    w.failure,
+		Violation:  w.violation,
 		Hash:       w.trace.hash,
 		Trace:      w.trace.recent(),
 		Coverage:   w.coverage,

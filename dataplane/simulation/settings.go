@@ -1,6 +1,9 @@
 package simulation
 
-import "github.com/holdfast-io/holdfast/partition"
+import (
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
+	"github.com/holdfast-io/holdfast/partition"
+)
 
 // replicationFactor returns the map's current factor, whereas world.settings keeps the initial one.
 func (w *world) replicationFactor() int { return w.raft.machine.Map().Settings.ReplicationFactor }
@@ -19,11 +22,11 @@ func (w *world) checkMinInSyncChange(old, next *partition.Configuration, recover
 
 	switch want := w.raft.machine.Map().Settings.MinInSync; {
 	case next.MinInSync != want:
-		w.fail("%s gets min-in-sync %d, want %d as in the settings", next.ID, next.MinInSync, want)
+		w.fail(violation.InvalidMap, "%s gets min-in-sync %d, want %d as in the settings", next.ID, next.MinInSync, want)
 	case next.MinInSync < old.MinInSync:
 		w.coverage[minInSyncLowered]++
 	case len(next.Replicas) < next.MinInSync:
-		w.fail("min-in-sync rises with too few replicas: %s", describeConfiguration(next))
+		w.fail(violation.InvalidMap, "min-in-sync rises with too few replicas: %s", describeConfiguration(next))
 	default:
 		w.coverage[minInSyncRaised]++
 	}
@@ -43,7 +46,7 @@ func (w *world) checkSettingsFollowed() {
 		_, moving := m.Move(c.ID)
 		hasExcess := !moving && w.profile.rebalancing && len(c.Replicas) > m.Settings.ReplicationFactor
 		if c.MinInSync != m.Settings.MinInSync || hasExcess {
-			w.fail("SETTINGS NOT FOLLOWED: %+v: %s", m.Settings, w.describePartition(c.ID))
+			w.fail(violation.AdminCommand, "SETTINGS NOT FOLLOWED: %+v: %s", m.Settings, w.describePartition(c.ID))
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -64,7 +65,7 @@ func (p *profile) zoneOf(machine int) string {
 // only a few schedules would notice.
 func (p *process) checkMachine(m *partition.Map) {
 	if self, _ := m.Node(p.n.id); self.Machine != p.n.machine {
-		p.n.w.fail("map version %d has %s on machine %q, want %q", m.Version, p.n.id, self.Machine, p.n.machine)
+		p.n.w.fail(violation.InvalidMap, "map version %d has %s on machine %q, want %q", m.Version, p.n.id, self.Machine, p.n.machine)
 	}
 }
 
@@ -149,7 +150,7 @@ func (w *world) loseSharedMachine(nodes []*node) []*node {
 		w.runFor(time.Second)
 	}
 	if crowded := w.findCrowded(); crowded != "" {
-		w.fail("NOT SPREAD: %s", crowded)
+		w.fail(violation.Placement, "NOT SPREAD: %s", crowded)
 	}
 
 	lost := nodes[0]

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // Of many faults, two together cause the failure.
@@ -20,7 +22,7 @@ func TestShrink(t *testing.T) {
 				}
 			}
 			if injected == 2 {
-				w.fail("both fault 3 and fault 11 were injected")
+				w.fail(violation.Internal, "both fault 3 and fault 11 were injected")
 			}
 		})
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -112,7 +113,7 @@ func (p *process) checkLearnerLimit(g *replica.ExecutorGroup) {
 	g.Statuses(func(s replica.Status) {
 		for _, l := range s.Learners {
 			if l.RetainedBytes > limit && !l.Promoting {
-				w.fail("%s keeps %d bytes of the log of %s for learner %s, want at most %d",
+				w.fail(violation.Limit, "%s keeps %d bytes of the log of %s for learner %s, want at most %d",
 					p.n.id, l.RetainedBytes, s.Partition, l.Node, limit)
 			}
 		}

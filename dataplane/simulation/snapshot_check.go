@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // checkSnapshot checks a snapshot that replaces a copy: the snapshot must be exactly the committed
@@ -26,7 +27,7 @@ func (t *groundTruth) checkSnapshot(by *process, image *replicaState) {
 		log = t.before.log
 	case isOldLineage: // the recovered node gains entries that the recovery had given up
 		if s, ok := by.replicasWith(t.id).Status(t.id); ok && s.Lineage == t.lineage {
-			w.fail("%s installs a snapshot of %s with lineage %08x, but has adopted lineage %08x",
+			w.fail(violation.Divergence, "%s installs a snapshot of %s with lineage %08x, but has adopted lineage %08x",
 				by.n.id, t.id, image.lineage, t.lineage)
 			return
 		}
@@ -35,12 +36,12 @@ func (t *groundTruth) checkSnapshot(by *process, image *replicaState) {
 	}
 
 	if sequence > uint64(len(log)) {
-		w.fail("%s installs a snapshot of %s at sequence %d, but the last committed one is %d",
+		w.fail(violation.Divergence, "%s installs a snapshot of %s at sequence %d, but the last committed one is %d",
 			by.n.id, t.id, sequence, len(log))
 		return
 	}
 	if difference := t.stateAfter(log[:sequence]).difference(image); difference != "" {
-		w.fail("%s installs a snapshot of %s at sequence %d that differs from the committed state in %s",
+		w.fail(violation.Divergence, "%s installs a snapshot of %s at sequence %d that differs from the committed state in %s",
 			by.n.id, t.id, sequence, difference)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -125,7 +126,7 @@ func (p *process) dropIncoming(in *incomingSnapshot) {
 func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState) {
 	w := p.n.w
 	if !p.replicasWith(meta.Partition).StartSnapshotInstall(meta) {
-		w.fail("%s wants a snapshot of %s, but does not start to install it", p.n.id, meta.Partition)
+		w.fail(violation.Internal, "%s wants a snapshot of %s, but does not start to install it", p.n.id, meta.Partition)
 	}
 	w.truth[meta.Partition].checkSnapshot(p, image)
 	p.replaceDiskCopy(meta, image)

@@ -6,6 +6,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // commit handles the notification that the first n entries are committed.
@@ -37,7 +38,7 @@ func (c *coordinator) apply() {
 		if e.command != nil {
 			var err error
 			if result, err = c.machine.ApplyEntry(e.term, uint64(c.applied), e.time, e.command); err != nil {
-				w.fail("%s cannot apply an entry: %v", c.name(), err)
+				w.fail(violation.Coordinators, "%s cannot apply an entry: %v", c.name(), err)
 				return
 			}
 		}
@@ -66,7 +67,7 @@ func (c *coordinator) checkMachine(e *logEntry) {
 	s := c.machine.Map().Stamp()
 	hashDiffers := e.snapshotHash != notHashed && e.snapshotHash != snapshotHash(c.machine)
 	if s != e.mapStamp || c.machine.LastEvent() != e.lastEvent || hashDiffers {
-		c.w.fail("%s has a different state than the other coordinators after entry %d: map %v, want %v",
+		c.w.fail(violation.Coordinators, "%s has a different state than the other coordinators after entry %d: map %v, want %v",
 			c.name(), c.applied, s, e.mapStamp)
 	}
 }
@@ -80,7 +81,7 @@ func (c *coordinator) restoreSnapshot(snapshot []byte, covered int) {
 	if covered > 0 {
 		var err error
 		if m, err = state.Restore(snapshot); err != nil {
-			c.w.fail("restore a snapshot at %s: %v", c.name(), err)
+			c.w.fail(violation.Coordinators, "restore a snapshot at %s: %v", c.name(), err)
 			return
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // The shape of random transactions.
@@ -102,6 +103,6 @@ func (c *call) isRead() bool {
 func (c *call) setTransaction(op *replica.Operation) {
 	op.Key = nil
 	if err := op.SetBody(c.transaction.Encode()); err != nil {
-		c.w.fail("%s: decode the transaction: %v", c, err)
+		c.w.fail(violation.Internal, "%s: decode the transaction: %v", c, err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // checkTransaction checks a transaction within one partition, without relying on the reference store.
@@ -25,7 +26,7 @@ func (t *groundTruth) checkTransaction(c *call, resp *replica.Response) {
 	}
 	got, err := transaction.DecodeResult(encoded)
 	if err != nil {
-		w.fail("%s: decode the result: %v", c, err)
+		w.fail(violation.Internal, "%s: decode the result: %v", c, err)
 		return
 	}
 
@@ -43,7 +44,7 @@ func (t *groundTruth) checkLoggedTransaction(c *call, got *transaction.Result, s
 	w.coverage[transactionsApplied]++
 	want, writes := t.contentsAt(sequence - 1).evaluate(c.transaction)
 	if !sameResult(got, want) {
-		w.fail("%s has result %+v at sequence %d, want %+v", c, got, sequence, want)
+		w.fail(violation.WrongResult, "%s has result %+v at sequence %d, want %+v", c, got, sequence, want)
 	}
 	t.checkWrites(c, t.log[sequence-1], writes)
 
@@ -67,7 +68,7 @@ func (t *groundTruth) checkUnloggedTransaction(c *call, got *transaction.Result)
 		}
 		return
 	}
-	w.fail("%s has result %+v, which no committed state between sequences %d and %d gives",
+	w.fail(violation.WrongResult, "%s has result %+v, which no committed state between sequences %d and %d gives",
 		c, got, c.partitionSeenBefore, len(t.log))
 }
 
@@ -90,14 +91,14 @@ func (t *groundTruth) checkWrites(c *call, e *entry.Entry, want []keyVersion) {
 		got := e.Write(i)
 		sameKind := (got.Kind == entry.Put) == want[i].present
 		if !sameKind || !bytes.Equal(got.Value, want[i].value) || !bytes.Equal(got.Key, want[i].write.Key) {
-			t.w.fail("%s writes %s %q to %q at sequence %d, want %q (present: %v) in %q",
+			t.w.fail(violation.TornTransaction, "%s writes %s %q to %q at sequence %d, want %q (present: %v) in %q",
 				c, entryNames[got.Kind], got.Value, got.Key, e.Sequence,
 				want[i].value, want[i].present, want[i].write.Key)
 		}
 	}
 
 	if e.WriteCount() != len(want) {
-		t.w.fail("%s has %d writes at sequence %d, want %d", c, e.WriteCount(), e.Sequence, len(want))
+		t.w.fail(violation.TornTransaction, "%s has %d writes at sequence %d, want %d", c, e.WriteCount(), e.Sequence, len(want))
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // checkStepResponse checks a primary's response to an operation of two-phase commit.
@@ -17,7 +18,7 @@ func (t *groundTruth) checkStepResponse(by *process, q *request, resp replica.Re
 
 	switch step := &q.op.Part.Step; {
 	case q.op.Action.EndsTransaction() && (resp.Outcome == replica.Overloaded || resp.Outcome == replica.DiskFull):
-		w.fail("backpressure at %s rejects %s, so keys stay locked", by.n.id, q)
+		w.fail(violation.LeftoverLock, "backpressure at %s rejects %s, so keys stay locked", by.n.id, q)
 	case q.op.Action == replica.Decide || resp.Outcome == replica.Duplicate:
 		if resp.Outcome == replica.Duplicate { // it is checked like the response to the first request
 			resp.Outcome = replica.Done
@@ -58,7 +59,7 @@ func (d *transactionDriver) recordVerdict(op *replica.Operation, verdict *routin
 func (d *transactionDriver) checkEnd() {
 	w := d.p.n.w
 	if !d.hasResponded {
-		w.fail("the driver of %s ends without a result", d.call)
+		w.fail(violation.Internal, "the driver of %s ends without a result", d.call)
 	}
 	if d.hasCleanupFailed || w.reference.isVoid {
 		return
@@ -66,7 +67,7 @@ func (d *transactionDriver) checkEnd() {
 
 	for _, prepare := range d.locks {
 		if findStep(w.truth[prepare.Partition].log, entry.Finish, prepare.Part.Step.ID) == nil {
-			w.fail("the driver of %s leaves its lock in %s to recovery", d.call, prepare.Partition)
+			w.fail(violation.LeftoverLock, "the driver of %s leaves its lock in %s to recovery", d.call, prepare.Partition)
 		}
 	}
 }
@@ -88,7 +89,7 @@ func (w *world) checkTransactionsEnded() {
 	}
 	for _, t := range w.truth {
 		for _, e := range t.stateAfter(t.log).Unfinished() {
-			w.fail("NOT FINISHED: %s of %s remains after all faults: %+v", describeEntry(e), t.id, *e.Step())
+			w.fail(violation.LeftoverLock, "NOT FINISHED: %s of %s remains after all faults: %+v", describeEntry(e), t.id, *e.Step())
 		}
 	}
 }
@@ -103,7 +104,7 @@ func (p *process) checkUnfinished(state *replicaState) {
 
 	others := s.Transactions.Locks + s.Transactions.CommitRecords - len(state.unfinished)
 	if others < 0 || uint64(others) > s.Last-s.Applied {
-		p.n.w.fail("%s has %+v in %s, but %d locks and commit records in its state, and %d unapplied entries",
+		p.n.w.fail(violation.LostLock, "%s has %+v in %s, but %d locks and commit records in its state, and %d unapplied entries",
 			p.n.id, s.Transactions, state.id, len(state.unfinished), s.Last-s.Applied)
 	}
 }

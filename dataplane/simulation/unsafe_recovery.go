@@ -6,6 +6,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -152,7 +153,7 @@ func (t *groundTruth) isNextLost(e *entry.Entry) bool {
 func (t *groundTruth) extendRecovered(upTo uint64) {
 	kept := uint64(len(t.log))
 	if kept != t.before.kept {
-		t.w.fail("%s has new entries after its recovery, but its copy is replaced by an earlier snapshot", t.id)
+		t.w.fail(violation.LostWrite, "%s has new entries after its recovery, but its copy is replaced by an earlier snapshot", t.id)
 		return
 	}
 	if upTo <= kept || upTo > uint64(len(t.before.log)) {

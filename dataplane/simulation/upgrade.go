@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -125,7 +126,7 @@ func (p *process) checkClusterVersion(clusterVersion partition.ClusterVersion, w
 	n, known := w.raft.machine.Map().Node(p.n.id)
 	isAccepted := known && n.Incarnation() == p.self.Incarnation
 	if isAccepted && !w.raft.wasRestored() {
-		w.fail("%s is in the map with the old binary, and gets %s of cluster version %d", p.n.id, what, clusterVersion)
+		w.fail(violation.ClusterVersion, "%s is in the map with the old binary, and gets %s of cluster version %d", p.n.id, what, clusterVersion)
 	}
 	return false
 }
@@ -134,7 +135,7 @@ func (p *process) checkClusterVersion(clusterVersion partition.ClusterVersion, w
 // format before the cluster has reached that format's version.
 func (d *disk) raiseClusterVersion(clusterVersion partition.ClusterVersion) {
 	if clusterVersion > d.w.commandChecker.highestClusterVersion {
-		d.w.fail("a node writes the format of cluster version %d, but the cluster has had at most %d",
+		d.w.fail(violation.ClusterVersion, "a node writes the format of cluster version %d, but the cluster has had at most %d",
 			clusterVersion, d.w.commandChecker.highestClusterVersion)
 	}
 	d.clusterVersion = max(d.clusterVersion, clusterVersion)

@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -68,7 +69,7 @@ func (t *watcher) connect() {
 	if t.hasCursor() {
 		var err error
 		if request.Cursor, err = watch.ParseCursor(t.cursor, t.target.Partitions(w.settings.Partitions)); err != nil {
-			w.fail("a watch does not understand its own cursor %s: %v", t.cursor, err)
+			w.fail(violation.Watch, "a watch does not understand its own cursor %s: %v", t.cursor, err)
 			return
 		}
 		w.coverage[watchesResumed]++

@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -99,7 +100,7 @@ func (t *watcher) checkChange(e *watch.Event) {
 	}
 	truth := w.truth[e.Partition]
 	if sequence > uint64(len(truth.log)) || !hasWrite(truth.log[sequence-1], e.Write) {
-		w.fail("a watch at %s shows a change of %q at sequence %d of %s that is not committed",
+		w.fail(violation.Watch, "a watch at %s shows a change of %q at sequence %d of %s that is not committed",
 			t.p.n.id, e.Write.Key, sequence, e.Partition)
 		return
 	}
@@ -116,7 +117,7 @@ func (t *watcher) advanceSeen(e *watch.Event) {
 	key := string(e.Write.Key)
 	isRepeated := sequence == s.upTo && (s.isComplete || slices.Contains(s.shown, key))
 	if sequence < s.upTo || isRepeated {
-		t.w.fail("a watch at %s shows %q at sequence %d of %s again: the client has seen sequence %d",
+		t.w.fail(violation.Watch, "a watch at %s shows %q at sequence %d of %s again: the client has seen sequence %d",
 			t.p.n.id, key, sequence, e.Partition, s.upTo)
 	}
 	if sequence > s.upTo {
@@ -147,7 +148,7 @@ func (t *watcher) checkNothingMissed(id partition.ID, upTo uint64) {
 		for i := range e.WriteCount() {
 			isSeen := s == seen.upTo && (seen.isComplete || slices.Contains(seen.shown, string(e.Write(i).Key)))
 			if t.isWatched(e.Write(i)) && !isSeen {
-				t.w.fail("a watch of %q at %s misses the change of %q at sequence %d of %s",
+				t.w.fail(violation.Watch, "a watch of %q at %s misses the change of %q at sequence %d of %s",
 					t.target.Text, t.p.n.id, e.Write(i).Key, s, id)
 				return
 			}
@@ -170,7 +171,7 @@ func (t *watcher) isWatched(w *entry.Entry) bool {
 func (t *watcher) checkLineages(offsets *watch.Offsets) {
 	for i := range offsets.List {
 		if t.hasCursor() && t.at.List[i].Lineage != offsets.List[i].Lineage {
-			t.w.fail("a watch at %s continues in another lineage of %s", t.p.n.id, offsets.First+partition.ID(i))
+			t.w.fail(violation.Watch, "a watch at %s continues in another lineage of %s", t.p.n.id, offsets.First+partition.ID(i))
 		}
 	}
 }
@@ -208,7 +209,7 @@ func (t *watcher) checkSynced(offsets *watch.Offsets) {
 			continue
 		}
 		if at.Sequence < h.notBefore[id] {
-			w.fail("a watch at %s begins at sequence %d of %s, but a client had seen sequence %d before",
+			w.fail(violation.Watch, "a watch at %s begins at sequence %d of %s, but a client had seen sequence %d before",
 				t.p.n.id, at.Sequence, id, h.notBefore[id])
 		}
 
@@ -233,7 +234,7 @@ func (t *watcher) checkInitialContents(id partition.ID, sequence uint64) {
 		}
 		mayLackRefresh := t.target.IgnoreTTL && want != noValue // a new TTL changes the sequence without an event
 		if got := t.seen.values[name]; got != want && !mayLackRefresh {
-			w.fail("a watch at %s is synced at sequence %d of %s with %s from sequence %d, want %d",
+			w.fail(violation.Watch, "a watch at %s is synced at sequence %d of %s with %s from sequence %d, want %d",
 				t.p.n.id, sequence, id, name, got, want)
 		}
 	}
@@ -280,7 +281,7 @@ func (t *watcher) checkFollows(truth *groundTruth) {
 
 		isMissing := t.isWatched(latest.write) && latest.sequence > t.seen.partitions[truth.id].upTo
 		if isMissing && w.now > latest.at.add(watchGrace) {
-			w.fail("NOT FOLLOWING: a watch of %q at %s has not seen the change of %q at sequence %d of %s after %v",
+			w.fail(violation.Watch, "NOT FOLLOWING: a watch of %q at %s has not seen the change of %q at sequence %d of %s after %v",
 				t.target.Text, t.p.n.id, name, latest.sequence, truth.id, time.Duration(w.now-latest.at))
 			return
 		}

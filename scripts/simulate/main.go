@@ -1,6 +1,6 @@
 // Command simulate runs schedules of the cluster simulator: many with fresh seeds, or one
 // again by its seed. With -rules it leaves out one rule of the protocol at a time, and checks that
-// the simulator notices.
+// the simulator finds the violation that the rule prevents.
 //
 //	go run ./scripts/simulate -seeds 2000
 //	go run ./scripts/simulate -minutes 10
@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/simulation"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 func main() {
@@ -58,7 +59,7 @@ func run(args []string) error {
 	}
 	s := search{
 		firstSeed: o.firstSeed, count: o.count, maxFailures: o.maxFailures, shrink: !o.noShrink,
-		maxTime: time.Duration(o.minutes * float64(time.Minute)),
+		maxTime: time.Duration(o.minutes * float64(time.Minute)), wanted: violation.Wanted(),
 	}
 	return s.run(o.workers)
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -14,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
 )
 
@@ -26,7 +26,8 @@ func (r *rule) mutation() overlay.Mutation {
 	return m
 }
 
-// ruleCheck leaves out rules of the protocol, one at a time, and finds out whether the simulator notices.
+// ruleCheck leaves out rules of the protocol, one at a time, and finds out whether the simulator notices. A rule
+// is noticed only by a kind of violation that it prevents, so the search continues past all others.
 type ruleCheck struct {
 	prefix       string // the check takes only rules whose name begins with prefix
 	sample       int    // the check draws this number of rules at random, unless it is 0
@@ -53,15 +54,14 @@ func (c *ruleCheck) run() error {
 		for test, rules := range testedRules {
 			if slices.ContainsFunc(rules, func(o rule) bool { return o.name == r.name }) {
 				build = []string{"test", "-c", "./" + test.dir}
-				search = func(binary string) (string, bool) { return c.runTest(binary, test) }
+				search = func(binary string, wanted violation.Kind) (string, string) { return c.runTest(binary, wanted, test) }
 			}
 		}
 		if err := r.buildWithout(binary, build); err != nil {
 			return fmt.Errorf("rule %q: %w", r.name, err)
 		}
-		result, isNoticed := search(binary)
+		result, isNoticed := r.judge(search(binary, r.prevents))
 		if !isNoticed {
-			result = "NOT NOTICED"
 			unnoticed = append(unnoticed, r.name)
 		}
 		fmt.Fprintf(c.out, "| %s | %s |\n", r.name, result)
@@ -102,33 +102,49 @@ func (r *rule) buildWithout(binary string, build []string) error {
 	return nil
 }
 
-// search runs the simulator with fresh seeds, and returns the number of schedules until one failed.
-func (c *ruleCheck) search(binary string) (schedules string, isNoticed bool) {
+// search runs the simulator with fresh seeds. It returns the output, and the number of schedules until one failed.
+func (c *ruleCheck) search(binary string, wanted violation.Kind) (output, schedules string) {
 	from := uint64(time.Now().UnixNano())
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
-	defer cancel()
-	out, err := exec.CommandContext(ctx, binary, "-from", strconv.FormatUint(from, 10),
-		"-seeds", strconv.FormatUint(c.maxSchedules, 10), "-stop", "1", "-raw").Output()
-	for line := range strings.Lines(string(out)) {
+	output = c.execute("", wanted, binary, "-from", strconv.FormatUint(from, 10),
+		"-seeds", strconv.FormatUint(c.maxSchedules, 10), "-stop", "1", "-raw")
+	for line := range strings.Lines(output) {
 		var seed uint64
 		if n, _ := fmt.Sscanf(line, "seed %d:", &seed); n == 1 {
-			return strconv.FormatUint(seed-from+1, 10), true
+			return output, strconv.FormatUint(seed-from+1, 10)
 		}
 	}
-	var exit *exec.ExitError
-	return "1", errors.As(err, &exit) && exit.ExitCode() == 2 // a panic names no seed
+	return output, ""
 }
 
-// runTest is search for a test. It returns the number of schedules, the time, or the name of the failed test.
-func (c *ruleCheck) runTest(binary string, t test) (result string, isNoticed bool) {
+// runTest is search for a test. Its result is the number of schedules, the time, or the name of the failed test.
+func (c *ruleCheck) runTest(binary string, wanted violation.Kind, t test) (output, result string) {
+	output = c.execute(t.dir, wanted, binary, "-test.v", "-test.run", t.pattern)
+	if found := t.result.FindStringSubmatch(output); found != nil {
+		return output, found[1]
+	}
+	return output, ""
+}
+
+// execute runs a search for some kinds of violation, and returns its output.
+func (c *ruleCheck) execute(dir string, wanted violation.Kind, binary string, args ...string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, binary, "-test.run", t.pattern)
-	cmd.Dir = t.dir
-	cmd.Env = append(os.Environ(), fmt.Sprint("HOLDFAST_TEST_SCHEDULES=", c.maxSchedules))
-	out, _ := cmd.Output() // the test fails if it notices
-	if found := t.result.FindSubmatch(out); found != nil {
-		return string(found[1]), true
+	cmd := exec.CommandContext(ctx, binary, args...)
+	cmd.Dir = dir
+	cmd.Env = append(os.Environ(),
+		fmt.Sprint("HOLDFAST_TEST_SCHEDULES=", c.maxSchedules), violation.WantedVariable+"="+wanted.String())
+	out, _ := cmd.Output() // the search fails if it notices
+	return string(out)
+}
+
+// judge returns the last column of the rule's row. result is empty if the search has not failed.
+func (r *rule) judge(output, result string) (column string, isNoticed bool) {
+	found := violation.Parse(output)
+	if result != "" && (r.prevents == byTest || found&r.prevents != 0) {
+		return result, true
 	}
-	return "", false
+	if found != 0 {
+		return fmt.Sprintf("NOT NOTICED: found %v, want %v", found, r.prevents), false
+	}
+	return "NOT NOTICED", false
 }

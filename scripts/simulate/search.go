@@ -2,10 +2,12 @@ package main
 
 import (
 	"fmt"
+	"runtime/debug"
 	"sync"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/simulation"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // search runs schedules with consecutive seeds until it reaches one of its limits.
@@ -13,7 +15,8 @@ type search struct {
 	firstSeed, count uint64        // count 0: no limit
 	maxTime          time.Duration // 0: no limit
 	maxFailures      int
-	shrink           bool // find the faults that each failure needs
+	wanted           violation.Kind // other violations are no failures
+	shrink           bool           // find the faults that each failure needs
 
 	mu         sync.Mutex
 	startedAt  time.Time
@@ -32,7 +35,7 @@ func (s *search) run(workers int) error {
 	for range workers {
 		wait.Go(func() {
 			for seed, ok := s.nextSeed(); ok; seed, ok = s.nextSeed() {
-				s.report(simulation.Run(simulation.Options{Seed: seed}))
+				s.report(runSchedule(seed))
 			}
 		})
 	}
@@ -46,6 +49,17 @@ func (s *search) run(workers int) error {
 		return fmt.Errorf("%d of %d key histories were not decided in time, want at most 1 %%", undecided, all)
 	}
 	return nil
+}
+
+// runSchedule runs a schedule, and turns a panic into a failure, so that it names its seed and the search continues.
+func runSchedule(seed uint64) (r simulation.Result) {
+	defer func() {
+		if p := recover(); p != nil {
+			failure := fmt.Sprintf("%v panic: %v\n%s", violation.Internal, p, debug.Stack())
+			r = simulation.Result{Seed: seed, Failure: failure, Violation: violation.Internal}
+		}
+	}()
+	return simulation.Run(simulation.Options{Seed: seed})
 }
 
 // nextSeed returns the next seed, or false at the end of the search.
@@ -63,7 +77,9 @@ func (s *search) report(r simulation.Result) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.coverage.Add(&r.Coverage)
-	if r.Failure != "" {
+	if r.Failure != "" && r.Violation&s.wanted == 0 {
+		fmt.Printf("ignored %v\n", r.Violation)
+	} else if r.Failure != "" {
 		s.failures++
 		if s.failures == 1 {
 			s.first = r

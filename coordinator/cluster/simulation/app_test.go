@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 )
@@ -148,7 +149,7 @@ func (p *process) store(id partition.ID, epoch partition.Epoch, change func(r *r
 	r := p.disk.replica(id)
 	if err := p.client.Protocol().Accept(part, epoch); err != nil {
 		if errors.Is(err, cluster.ErrNotReplica) && p.dropping[id] {
-			p.w.report("%s gets a write of %v at epoch %d while it deletes its data", p.id, id, epoch)
+			p.w.report(violation.LostWrite, "%s gets a write of %v at epoch %d while it deletes its data", p.id, id, epoch)
 		}
 		return err
 	}
@@ -170,7 +171,7 @@ func (p *process) use(id partition.ID) (finish func()) {
 	defer p.disk.mu.Unlock()
 	p.users[id]++
 	if p.dropping[id] {
-		p.w.report("%s uses %v while it deletes its data", p.id, id)
+		p.w.report(violation.LostWrite, "%s uses %v while it deletes its data", p.id, id)
 	}
 	return func() {
 		p.disk.mu.Lock()
@@ -306,7 +307,7 @@ func (p *process) dropPartition(ctx context.Context, id partition.ID) error {
 	r.incomplete = true
 	p.dropping[id] = true
 	if p.users[id] > 0 {
-		p.w.report("%s deletes %v while another function uses the data", p.id, id)
+		p.w.report(violation.LostWrite, "%s deletes %v while another function uses the data", p.id, id)
 	}
 	p.disk.mu.Unlock()
 	defer func() {

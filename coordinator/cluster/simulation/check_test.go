@@ -7,17 +7,21 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // settled is how long ago an event must be so that all processes know of it.
 const settled = 10 * time.Second
 
-func (w *world) report(format string, args ...any) {
+func (w *world) report(kind violation.Kind, format string, args ...any) {
 	w.trace.add("VIOLATION: "+format, args...)
+	if kind&violation.Wanted() == 0 {
+		return
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.violations = append(w.violations, fmt.Sprintf(format, args...))
+	w.violations = append(w.violations, kind.String()+" "+fmt.Sprintf(format, args...))
 }
 
 // acknowledge records a write, unless the cluster has given up the partition's data since the write began. The
@@ -26,10 +30,10 @@ func (w *world) report(format string, args ...any) {
 func (w *world) acknowledge(p *process, id partition.ID, a attempt) {
 	w.trace.add("%s acknowledges a write of key %d of %v in epoch %d", p.name, a.key, id, a.sequence>>32)
 	if w.kind.ephemeral && a.lineage != a.newestLineage {
-		w.report("%s acknowledges a write of %v that began after the partition had started empty", p.name, id)
+		w.report(violation.LostWrite, "%s acknowledges a write of %v that began after the partition had started empty", p.name, id)
 	}
 	if conf, _ := p.client.Map().Partition(id); a.copies < min(a.minInSync, conf.MinInSync) {
-		w.report("%s acknowledges a write of %v that it has sent to %d replicas, want %d", p.name, id, a.copies, a.minInSync)
+		w.report(violation.LostWrite, "%s acknowledges a write of %v that it has sent to %d replicas, want %d", p.name, id, a.copies, a.minInSync)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -49,7 +53,7 @@ func (w *world) checkCommit(before, after *partition.Map) {
 		}
 	}
 	if err := after.Validate(); err != nil {
-		w.report("the map is invalid: %v", err)
+		w.report(violation.InvalidMap, "the map is invalid: %v", err)
 	}
 	w.checkLeases(after)
 }
@@ -97,7 +101,7 @@ func (w *world) checkReplicas(when string) {
 				continue // the disk is lost, and the coordinators do not know it yet
 			}
 			if lacks := d.missing(id, acked); lacks != "" && w.c.currentMap() == m {
-				w.report("%s: %s is in sync or eligible for %v in epoch %d (%v), but lacks %s",
+				w.report(violation.LostWrite, "%s: %s is in sync or eligible for %v in epoch %d (%v), but lacks %s",
 					when, r.Node, id, conf.Epoch, partition.NodeIDs(conf.Replicas), lacks)
 			}
 		}
@@ -114,10 +118,10 @@ func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, line
 	w.mu.Unlock()
 
 	if !replaced.IsZero() && time.Since(replaced) > settled && ctx.Err() == nil {
-		w.report("%s deletes %v, but another process took its place %v ago", p.id, id, time.Since(replaced))
+		w.report(violation.LostWrite, "%s deletes %v, but another process took its place %v ago", p.id, id, time.Since(replaced))
 	}
 	if w.c.reliesOn(p.id, p.disk.store, id) {
-		w.report("%s deletes %v, which it has reported to coordinators that went back to an old map", p.id, id)
+		w.report(violation.LostWrite, "%s deletes %v, which it has reported to coordinators that went back to an old map", p.id, id)
 	}
 
 	m := p.client.Map()
@@ -127,7 +131,7 @@ func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, line
 	}
 	// A client that closes may still get a role in a new lineage. Its disk records no role then, and deletes nothing.
 	if lineage != 0 && lineage != conf.Lineage && !p.hasExited() {
-		w.report("%s deletes %v of lineage %d, but the cluster has lost that data", p.id, id, lineage)
+		w.report(violation.LostWrite, "%s deletes %v of lineage %d, but the cluster has lost that data", p.id, id, lineage)
 	}
 
 	copies := 0
@@ -139,7 +143,7 @@ func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, line
 		}
 	}
 	if copies < m.Settings.ReplicationFactor {
-		w.report("%s deletes %v, and there are only %d other copies", p.id, id, copies)
+		w.report(violation.LostWrite, "%s deletes %v, and there are only %d other copies", p.id, id, copies)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/core/ownership"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -60,7 +61,7 @@ func (w *world) addOwner(o owner) {
 	w.counts.ownerships++
 	w.mu.Unlock()
 	if n := len(earlier); n > 0 && earlier[n-1].Token() >= o.Token() {
-		w.report("%s owns %v with token %d after an owner with token %d", o.p.name, id, o.Token(), earlier[n-1].Token())
+		w.report(violation.Fencing, "%s owns %v with token %d after an owner with token %d", o.p.name, id, o.Token(), earlier[n-1].Token())
 	}
 	w.checkOwners(id)
 }
@@ -75,7 +76,7 @@ func (w *world) checkOwners(id partition.ID) (only *process) {
 			continue
 		}
 		if only != nil {
-			w.report("%v has two owners, %s and %s", id, only.name, o.p.name)
+			w.report(violation.Fencing, "%v has two owners, %s and %s", id, only.name, o.p.name)
 		}
 		only = o.p
 	}
@@ -93,7 +94,7 @@ func (w *world) checkLeases(m *partition.Map) {
 	}
 	for _, p := range w.processes() {
 		if n, known := m.Node(p.id); (!known || p.client.Protocol().CheckReceiver(cluster.Receiver(n)) != nil) && p.mayAct() {
-			w.report("%s may still act as a node, but the coordinators have removed it", p.name)
+			w.report(violation.Fencing, "%s may still act as a node, but the coordinators have removed it", p.name)
 		}
 	}
 }

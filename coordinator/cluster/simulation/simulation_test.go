@@ -18,6 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -142,8 +143,8 @@ func runSchedule(t *testing.T, k kind, s seed) (events []event, c counts) {
 		c = w.counts
 	})
 
-	for _, violation := range violations {
-		t.Error(violation)
+	for _, v := range violations {
+		t.Error(v)
 	}
 	return events, c
 }
@@ -255,7 +256,7 @@ func (w *world) waitHealthy() {
 			return
 		}
 	}
-	w.report("after 5 minutes without faults: %s", unhealthy)
+	w.report(violation.Unavailable, "after 5 minutes without faults: %s", unhealthy)
 }
 
 func (w *world) findUnhealthy() string {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 )
@@ -60,7 +61,7 @@ func (w *world) checkHistories() {
 		w.counts.updates += history.Updates()
 		for _, key := range history.Keys() {
 			if err := history.Check(key); err != nil {
-				w.report("%v", err)
+				w.report(violation.WrongResult, "%v", err)
 				return
 			}
 		}

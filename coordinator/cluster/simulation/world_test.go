@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/internal/historytest"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -171,7 +172,7 @@ func (w *world) start(id partition.NodeID) {
 		w.startLater(rng, id, true)
 		return
 	case err != nil:
-		w.report("%s: %v", p.name, err)
+		w.report(violation.Internal, "%s: %v", p.name, err)
 		return
 	}
 
@@ -238,7 +239,7 @@ func (w *world) stop(p *process) {
 	w.mu.Unlock()
 	w.trace.add("%s exits", p.name)
 	if err := p.client.Close(context.Background()); err != nil {
-		w.report("%s: %v", p.name, err)
+		w.report(violation.Internal, "%s: %v", p.name, err)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -22,14 +23,14 @@ func (w *walk) checkInvariants() {
 func (s *replicaSet) checkInvariants() {
 	c := s.configuration()
 	if len(c.Replicas)+len(c.Eligible) == 0 && len(s.committed) > 0 { // before the first commit, a replica may have no copy
-		s.w.failf("the last copy is removed")
+		s.w.failf(violation.LostWrite, "the last copy is removed")
 	}
 	err := model.CheckComplete(c, uint64(len(s.committed)), func(r partition.Replica) (uint64, bool) {
 		d := &s.member(r.Node).disk
 		return d.countCommitted(s.committed), !d.isShort
 	})
 	if err != nil {
-		s.w.failf("%w", err)
+		s.w.failf(violation.LostWrite, "%w", err)
 	}
 	for _, m := range s.members {
 		if m.view != nil {
@@ -45,14 +46,14 @@ func (m *member) checkView() {
 		m.set.servedEpoch = m.view.Epoch
 	}
 	if m.hasDivergedCopy() && (m.view.MayRead(m.now) || m.view.MayReadClean(m.now) || !m.view.Diverged) {
-		w.failf("%s may read from a diverged copy", m)
+		w.failf(violation.CorruptCopy, "%s may read from a diverged copy", m)
 	}
 	if m.view.MayRead(m.now.Add(time.Hour)) && m.set.configuration().Primary != m.self.Node {
-		w.failf("%s may read without a lease, but is no longer the primary", m)
+		w.failf(violation.StaleRead, "%s may read without a lease, but is no longer the primary", m)
 	}
 	logEnd := m.disk.Applied.Sequence + uint64(len(m.disk.Log))
 	if err := model.CheckReader(m.view, m.now, logEnd, m.set.servedEpoch, uint64(len(m.set.committed))); err != nil {
-		w.failf("%s: %w", m, err)
+		w.failf(violation.StaleRead, "%s: %w", m, err)
 	}
 }
 
@@ -64,7 +65,7 @@ func (m *member) checkLocalReads() {
 		}
 		mayRead := m.view.MayRead(m.now) || (m.view.MayReadClean(m.now) && m.view.DirtyKeys.IsClean(key))
 		if mayRead && !m.view.MayBeLocked(key) {
-			m.w.failf("%s may read an outdated value of %s", m, key)
+			m.w.failf(violation.StaleRead, "%s may read an outdated value of %s", m, key)
 		}
 	}
 }
@@ -77,12 +78,12 @@ func (m *member) hasDivergedCopy() bool {
 func (m *member) checkApplied(e *entry.Entry) {
 	w := m.w
 	if err := model.CheckApplied(m.set.committed, e); err != nil {
-		w.failf("%s applies entry %d of epoch %d: %w", m, e.Sequence, e.Epoch, err)
+		w.failf(violation.Of(err), "%s applies entry %d of epoch %d: %w", m, e.Sequence, e.Epoch, err)
 	}
 	if e.Sequence > uint64(len(m.set.committed)) {
 		w.notef("%s commits entry %d%s", m, e.Sequence, description{e})
 		if err := m.set.commit(e); err != nil {
-			w.failf("%s commits entry %d%s: %w", m, e.Sequence, description{e}, err)
+			w.failf(violation.Of(err), "%s commits entry %d%s: %w", m, e.Sequence, description{e}, err)
 		}
 	}
 }
@@ -94,12 +95,12 @@ func (m *member) checkResponse(key []byte, a replica.Response) {
 	case replica.Done:
 		m.set.writes++
 		if a.Result.Sequence > lastChange(m.set.committed, key).Sequence {
-			w.failf("%s acknowledges entry %d, which is not committed", m, a.Result.Sequence)
+			w.failf(violation.LostWrite, "%s acknowledges entry %d, which is not committed", m, a.Result.Sequence)
 		}
 	case replica.Found, replica.NotFound:
 		m.set.reads++
 		if want := w.reference.now().get(key); a.Result.Sequence != want.version() || string(a.Value) != want.data {
-			w.failf("%s reads %s=%q of entry %d, want %+v", m, key, a.Value, a.Result.Sequence, *want)
+			w.failf(violation.StaleRead, "%s reads %s=%q of entry %d, want %+v", m, key, a.Value, a.Result.Sequence, *want)
 		}
 	default:
 	}
@@ -112,7 +113,7 @@ func (m *member) checkObservation(o replica.Observation) {
 	}
 	m.w.notef("%s marks its copy: %s", m, o.Reason)
 	if *m.state.file == (file{}) && !m.disk.isShort {
-		m.w.failf("%s marks an intact copy: %s", m, o.Reason)
+		m.w.failf(violation.FalseCorruption, "%s marks an intact copy: %s", m, o.Reason)
 	}
 }
 
@@ -120,7 +121,7 @@ func (m *member) checkObservation(o replica.Observation) {
 // complete.
 func (m *member) checkReport(r *liveness.Report) {
 	if slices.ContainsFunc(r.CorruptReplicas, func(c liveness.CorruptReplica) bool { return c.Partition == m.set.id && c.Mark > m.disk.Mark }) {
-		m.w.failf("%s reports a mark that is not on its disk", m)
+		m.w.failf(violation.CorruptCopy, "%s reports a mark that is not on its disk", m)
 	}
 	if !slices.Contains(r.UnverifiedReplicas, m.set.id) {
 		m.disk.isShort = false
@@ -133,17 +134,17 @@ func (w *walk) checkLosses(c state.LoseReplicas, before *partition.Map) {
 		m := w.sets[loss.Partition].member(loss.Node)
 		old := &before.Partitions[loss.Partition]
 		if m.set.configuration().Epoch > old.Epoch && m.disk.Mark == partition.Unmarked && slices.Contains(old.Complete(), m.replica()) {
-			w.failf("the coordinators remove the unmarked copy of %s", m)
+			w.failf(violation.FalseCorruption, "the coordinators remove the unmarked copy of %s", m)
 		}
 	}
 }
 
 func (m *member) checkDiscard() {
 	if m.disk.hasLostWrites {
-		m.w.failf("%s discards committed entries that the partition lacks", m)
+		m.w.failf(violation.LostWrite, "%s discards committed entries that the partition lacks", m)
 	}
 	if err := model.CheckDiscard(m.set.configuration(), m.replica()); err != nil {
-		m.w.failf("%w", err)
+		m.w.failf(violation.LostWrite, "%w", err)
 	}
 }
 
@@ -151,7 +152,7 @@ func (m *member) checkDiscard() {
 // damaged copies must serve.
 func (s *replicaSet) checkProgress() {
 	s.w.notef("the faults end")
-	s.w.await("the partition is not repaired, or does not serve", s.w.nodes, func() bool {
+	s.w.await(violation.Unavailable, "the partition is not repaired, or does not serve", s.w.nodes, func() bool {
 		c := s.configuration()
 		if s.hasCompleteCopy((*member).isIntact) {
 			return s.isFullyReplicated() && s.serves()
@@ -193,7 +194,7 @@ func (s *replicaSet) checkDamagedLearner(m *member) {
 func (s *replicaSet) checkStaggeredStart() {
 	w := s.w
 	// A heartbeat from the time of the faults could make one node fail first. Its copy would then not be eligible.
-	w.await("the partition does not stay fully replicated", w.nodes, s.isFullyReplicated)
+	w.await(violation.Unavailable, "the partition does not stay fully replicated", w.nodes, s.isFullyReplicated)
 	w.crashAll()
 	for range w.IntN(8) {
 		w.advance()
@@ -207,7 +208,7 @@ func (s *replicaSet) checkStaggeredStart() {
 		w.advance()
 	}
 	first.group.SetConnected(first.now, second.self.Node, true)
-	w.await("two intact copies do not serve", []*node{first, second}, s.serves)
+	w.await(violation.Unavailable, "two intact copies do not serve", []*node{first, second}, s.serves)
 }
 
 // crashAll crashes all nodes within one heartbeat interval. The coordinators may restart in that interval.
@@ -239,7 +240,7 @@ func (s *replicaSet) isFullyReplicated() bool {
 const progressTimeout = time.Minute
 
 // await runs some nodes without faults until a condition holds.
-func (w *walk) await(failure string, nodes []*node, condition func() bool) {
+func (w *walk) await(kind violation.Kind, failure string, nodes []*node, condition func() bool) {
 	for _, n := range nodes {
 		n.heal()
 	}
@@ -249,7 +250,7 @@ func (w *walk) await(failure string, nodes []*node, condition func() bool) {
 			return
 		}
 	}
-	w.failf("%s, %v after the last fault", failure, progressTimeout)
+	w.failf(kind, "%s, %v after the last fault", failure, progressTimeout)
 }
 
 // advance lets a quarter of a second pass without faults.

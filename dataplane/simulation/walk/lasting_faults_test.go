@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -12,7 +13,7 @@ import (
 // once after clean stops (T4), and after a wait otherwise (T5). Then the third returns.
 func (s *replicaSet) checkLostMachine() {
 	w := s.w
-	w.await("the partition does not stay fully replicated", w.nodes, func() bool { return s.isFullyReplicated() && s.serves() })
+	w.await(violation.Unavailable, "the partition does not stay fully replicated", w.nodes, func() bool { return s.isFullyReplicated() && s.serves() })
 	w.advance()
 	isClean := w.IntN(3) == 0
 	s.stopInTurn(isClean)
@@ -40,12 +41,12 @@ func (s *replicaSet) checkLostMachine() {
 
 	mayWait := returning.hasDamagedWAL
 	waitsUntil := w.now + 3*w.replaceAfter
-	w.await("two machines of three do not serve", []*node{returning.node, w.nodes[order[2]]}, func() bool {
+	w.await(violation.Unavailable, "two machines of three do not serve", []*node{returning.node, w.nodes[order[2]]}, func() bool {
 		return s.serves() || (mayWait && w.now > waitsUntil)
 	})
 	s.checkProgress()
 	if absent.disk.hasLostWrites {
-		w.failf("%s has not preserved the committed entries that the partition lacks", absent)
+		w.failf(violation.LostWrite, "%s has not preserved the committed entries that the partition lacks", absent)
 	}
 }
 
@@ -82,7 +83,7 @@ func (m *member) checkAccepted(before *partition.Configuration) {
 	w := m.w
 	s := m.set
 	if s.configuration().Lineage == before.Lineage {
-		w.failf("the log of %s is accepted in its old lineage, so ETags may be reused", m)
+		w.failf(violation.InvalidMap, "the log of %s is accepted in its old lineage, so ETags may be reused", m)
 	}
 
 	m.disk.isShort = false
@@ -94,7 +95,7 @@ func (m *member) checkAccepted(before *partition.Configuration) {
 	for _, o := range s.members {
 		o.disk.hasLostWrites = o.disk.countCommitted(s.committed) > kept
 		if o.disk.hasLostWrites && o.group != nil && before.MinInSync > 1 {
-			w.failf("the log of %s is accepted without the committed entries of %s", m, o)
+			w.failf(violation.LostWrite, "the log of %s is accepted without the committed entries of %s", m, o)
 		}
 	}
 
@@ -102,7 +103,7 @@ func (m *member) checkAccepted(before *partition.Configuration) {
 	w.reference = newReference(w.keys)
 	for _, e := range s.committed {
 		if err := w.reference.commit(e); err != nil {
-			w.failf("%w", err)
+			w.failf(violation.Of(err), "%w", err)
 		}
 	}
 }
@@ -128,8 +129,8 @@ func (w *walk) checkLostLink() {
 		w.advance()
 	}
 
-	w.await("a lock or a commit record remains beside a cut link", w.nodes, func() bool {
+	w.await(violation.LeftoverLock, "a lock or a commit record remains beside a cut link", w.nodes, func() bool {
 		return !slices.ContainsFunc(w.sets, func(s *replicaSet) bool { return len(s.unfinished) > 0 })
 	})
-	w.await("the third node does not commit beside a cut link", w.nodes, func() bool { return w.commitsAt(w.nodes[order[2]]) })
+	w.await(violation.Unavailable, "the third node does not commit beside a cut link", w.nodes, func() bool { return w.commitsAt(w.nodes[order[2]]) })
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -228,7 +229,9 @@ func (n *node) Preserve(id partition.ID) bool {
 }
 
 // Drop implements replica.Driver.
-func (n *node) Drop(partition.ID) { n.w.failf("%s deletes a copy that the map lists", n) }
+func (n *node) Drop(partition.ID) {
+	n.w.failf(violation.LostWrite, "%s deletes a copy that the map lists", n)
+}
 
 // Publish implements replica.Driver.
 func (n *node) Publish(id partition.ID, v *replica.View) { n.members[id].view = v }

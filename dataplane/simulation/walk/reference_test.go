@@ -2,12 +2,12 @@ package walk
 
 import (
 	"bytes"
-	"fmt"
 	"slices"
 	"strconv"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // reference is one store for the keys of all partitions. A transaction takes effect there when its home commits. The
@@ -78,7 +78,7 @@ func (r *reference) commit(e *entry.Entry) (err error) {
 		write := e.Write(i)
 		v := r.now().get(write.Key)
 		if !v.isPending || v.data != string(write.Value) {
-			return fmt.Errorf("the reference has %+v for %s", *v, write.Key)
+			return violation.WrongResult.Errorf("the reference has %+v for %s", *v, write.Key)
 		}
 		v.isPending = false
 		v.sequence = e.Sequence
@@ -87,8 +87,11 @@ func (r *reference) commit(e *entry.Entry) (err error) {
 }
 
 func (r *reference) run(c *call) error {
-	if c.hasNoEffect || c.result != nil {
-		return fmt.Errorf("transaction %d has committed before, or its client has learned that it has no effect", c.number)
+	if c.result != nil {
+		return violation.Duplicate.Errorf("transaction %d has committed before", c.number)
+	}
+	if c.hasNoEffect {
+		return violation.FalseRejection.Errorf("the client of transaction %d has learned that it has no effect", c.number)
 	}
 	c.hasCommitted = true
 	c.result, c.writes = r.now().evaluate(&c.Transaction)
@@ -100,7 +103,7 @@ func (r *reference) write(values ...*value) error {
 	for _, v := range values {
 		i := next.index(v.key)
 		if next[i].isPending {
-			return fmt.Errorf("an earlier transaction has not written %c yet", v.key)
+			return violation.TornTransaction.Errorf("an earlier transaction has not written %c yet", v.key)
 		}
 		v.isPending = true
 		next[i] = v

@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/twophase"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -83,7 +84,7 @@ func (r *router) drive(d *twophase.Driver, c *call) {
 
 	left := len(d.Round())
 	if c != nil && left == 0 {
-		r.n.w.failf("the driver of transaction %d ends without a result", c.number)
+		r.n.w.failf(violation.Internal, "the driver of transaction %d ends without a result", c.number)
 	}
 
 	verdicts := make([]routing.Decision, left)
@@ -95,7 +96,7 @@ func (r *router) drive(d *twophase.Driver, c *call) {
 		if op.Part != nil {
 			part, err := transaction.DecodePart(op.Part.Encode())
 			if err != nil {
-				r.n.w.failf("%w", err)
+				r.n.w.failf(violation.Internal, "%w", err)
 			}
 			op.Part = part
 			op.Transaction = &part.Transaction

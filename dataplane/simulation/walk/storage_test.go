@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // disk is what a node has synced of one partition.
@@ -133,7 +134,7 @@ func (s *appliedState) Unfinished() []*entry.Entry {
 
 func (s *appliedState) SetLoggedNow(now entry.LoggedTime) {
 	if _, logged := s.m.set.at(s.applied); now < logged {
-		s.m.w.failf("the logged time of %s is before that of its state", s.m)
+		s.m.w.failf(violation.Expiry, "the logged time of %s is before that of its state", s.m)
 	}
 }
 

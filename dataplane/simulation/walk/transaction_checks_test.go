@@ -1,8 +1,6 @@
 package walk
 
 import (
-	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -10,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 // checkResult compares what a client learns with the reference store.
@@ -20,13 +19,13 @@ func (w *walk) checkResult(c *call, d routing.Decision) {
 	c.hasNoEffect = a.Outcome != replica.Done && d.Verdict != routing.OutcomeUnknown
 	switch {
 	case c.hasNoEffect && c.hasCommitted:
-		w.failf("transaction %d has committed, but its client learns that it has no effect", c.number)
+		w.failf(violation.FalseRejection, "transaction %d has committed, but its client learns that it has no effect", c.number)
 	case a.Outcome == replica.Decided && !w.reference.couldRead(c, a.Value):
-		w.failf("transaction %d has a result that was right at no instant since its request: %q", c.number, a.Value)
+		w.failf(violation.WrongResult, "transaction %d has a result that was right at no instant since its request: %q", c.number, a.Value)
 	case a.Outcome == replica.Done && (c.result == nil || a.Result.Details != string(c.result.Encode())):
-		w.failf("transaction %d has the result %q, want %+v", c.number, a.Result.Details, c.result)
+		w.failf(violation.WrongResult, "transaction %d has the result %q, want %+v", c.number, a.Result.Details, c.result)
 	case a.Outcome == replica.Done && slices.ContainsFunc(c.writes, isPending):
-		w.failf("transaction %d is acknowledged before all partitions have its writes", c.number)
+		w.failf(violation.TornTransaction, "transaction %d is acknowledged before all partitions have its writes", c.number)
 	case c.hasResult:
 		w.results++
 	}
@@ -39,15 +38,15 @@ func (s *replicaSet) checkStep(e *entry.Entry) error {
 	switch e.Kind {
 	case entry.Prepare:
 		if slices.ContainsFunc(s.committed, func(o *entry.Entry) bool { return o.Kind == entry.Prepare && o.Step().ID == step.ID }) {
-			return errors.New("the try has locked its keys before")
+			return violation.Duplicate.Errorf("the try has locked its keys before")
 		}
 	case entry.Decide:
 		if _, isAborted := s.abortedAt[step.ID]; isAborted {
-			return errors.New("the home has called the try aborted")
+			return violation.TornTransaction.Errorf("the home has called the try aborted")
 		}
 		for _, id := range step.Participants {
 			if s.w.sets[id].unfinished[step.ID] == nil {
-				return fmt.Errorf("%s has no lock", id)
+				return violation.TornTransaction.Errorf("%s has no lock", id)
 			}
 		}
 	case entry.Finish:
@@ -56,11 +55,11 @@ func (s *replicaSet) checkStep(e *entry.Entry) error {
 			decision = record.Step().Branch
 		}
 		if step.Branch != decision {
-			return fmt.Errorf("it has branch %d, but the home has branch %d", step.Branch, decision)
+			return violation.TornTransaction.Errorf("it has branch %d, but the home has branch %d", step.Branch, decision)
 		}
 	case entry.Forget:
 		if slices.ContainsFunc(s.w.sets, func(o *replicaSet) bool { return o != s && o.unfinished[step.ID] != nil }) {
-			return errors.New("a participant still has its lock")
+			return violation.TornTransaction.Errorf("a participant still has its lock")
 		}
 	default:
 	}
@@ -85,16 +84,16 @@ func (m *member) checkVerdict(op *replica.Operation, a *replica.Response, before
 		m.w.notef("%s calls try %d aborted", m, step.ID.Counter)
 		m.set.abortedAt[step.ID] = uint64(len(m.set.committed))
 		if isUnfinished {
-			m.w.failf("%s calls try %d aborted, which has a commit record", m, step.ID.Counter)
+			m.w.failf(violation.TornTransaction, "%s calls try %d aborted, which has a commit record", m, step.ID.Counter)
 		}
 	case op.Action == replica.Decide && a.Outcome == replica.Voted && isAborted && a.Result.Sequence > abortedAt:
-		m.w.failf("%s votes on entry %d, which committed after try %d could lose its locks", m, a.Result.Sequence, step.ID.Counter)
+		m.w.failf(violation.WrongResult, "%s votes on entry %d, which committed after try %d could lose its locks", m, a.Result.Sequence, step.ID.Counter)
 	case op.Action == replica.Finish && a.Outcome == replica.Done && step.Branch != entry.Abort && isUnfinished:
-		m.w.failf("%s confirms the Finish of try %d, which is not committed", m, step.ID.Counter)
+		m.w.failf(violation.TornTransaction, "%s confirms the Finish of try %d, which is not committed", m, step.ID.Counter)
 	case op.Action == replica.Inspect && a.Outcome == replica.Voted && len(op.Transaction.Checks) == 0:
 		for key := range op.Transaction.Keys {
 			if changed := lastChange(before, key).Sequence; a.Result.Sequence < changed {
-				m.w.failf("%s inspects %s with sequence %d, which hides the change in entry %d", m, key, a.Result.Sequence, changed)
+				m.w.failf(violation.StaleRead, "%s inspects %s with sequence %d, which hides the change in entry %d", m, key, a.Result.Sequence, changed)
 			}
 		}
 	}
@@ -106,14 +105,14 @@ func (w *walk) checkTransactionsEnd() {
 	w.notef("the faults end")
 	w.slowSet = nil
 	needsOperator := func(s *replicaSet) bool { return !s.hasCompleteCopy((*member).isIntact) }
-	await := func(failure string, condition func() bool) {
-		w.await(failure, w.nodes, func() bool { return slices.ContainsFunc(w.sets, needsOperator) || condition() })
+	await := func(kind violation.Kind, failure string, condition func() bool) {
+		w.await(kind, failure, w.nodes, func() bool { return slices.ContainsFunc(w.sets, needsOperator) || condition() })
 	}
-	await("a partition is not repaired", func() bool {
+	await(violation.Unavailable, "a partition is not repaired", func() bool {
 		return !slices.ContainsFunc(w.sets, func(s *replicaSet) bool { return !s.isFullyReplicated() })
 	})
-	await("a lock, a commit record or a driver remains, or a write is missing", w.isIdle)
-	await("competing transactions do not all commit", func() bool { return w.isIdle() && w.commitsAt(w.nodes...) })
+	await(violation.LeftoverLock, "a lock, a commit record or a driver remains, or a write is missing", w.isIdle)
+	await(violation.Unavailable, "competing transactions do not all commit", func() bool { return w.isIdle() && w.commitsAt(w.nodes...) })
 }
 
 func (w *walk) isIdle() bool {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
 
 var (
@@ -53,7 +54,9 @@ func search(t *testing.T, kind func(*walk)) {
 	for start := cpuTime(t); cpuTime(t)-start < *searchTime; walks++ {
 		seed := rand.Uint64()
 		w := run(kind, seed, false)
-		if w.failure != nil {
+		if found := violation.Of(w.failure); w.failure != nil && found&violation.Wanted() == 0 {
+			t.Logf("ignored %v", found)
+		} else if w.failure != nil {
 			trace := run(kind, seed, true).trace
 			t.Fatalf("found after %.1f s: %v\n\n%s\n\nreplay: go test ./dataplane/simulation/walk -run %s -seed %d",
 				(cpuTime(t) - start).Seconds(), w.failure, strings.Join(trace[max(0, len(trace)-shortTrace):], "\n"), t.Name(), seed)
@@ -114,7 +117,7 @@ func run(kind func(*walk), seed uint64, isTraced bool) (w *walk) {
 	w = &walk{Rand: rand.New(rand.NewPCG(seed, 1)), machine: state.New(), detector: liveness.New(maxTick), isTraced: isTraced}
 	defer func() {
 		if p := recover(); p != nil {
-			w.failf("panic: %v\n%s", p, debug.Stack())
+			w.failf(violation.Internal, "panic: %v\n%s", p, debug.Stack())
 		}
 	}()
 
@@ -252,8 +255,8 @@ func (w *walk) notef(format string, args ...any) {
 }
 
 // failf records the first failure.
-func (w *walk) failf(format string, args ...any) {
+func (w *walk) failf(kind violation.Kind, format string, args ...any) {
 	if w.failure == nil {
-		w.failure = fmt.Errorf(format, args...)
+		w.failure = kind.Errorf("%v %w", kind, fmt.Errorf(format, args...))
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -44,11 +45,12 @@ func CheckApplied(committed []*entry.Entry, e *entry.Entry) error {
 	n := uint64(len(committed))
 	switch {
 	case e.Sequence > n+1:
-		return fmt.Errorf("the last committed entry is %d", n)
+		return violation.Divergence.Errorf("the last committed entry is %d", n)
 	case e.Sequence <= n && !SameEntry(committed[e.Sequence-1], e):
-		return fmt.Errorf("another entry %d is committed, of epoch %d", e.Sequence, committed[e.Sequence-1].Epoch)
+		return violation.Divergence.Errorf("another entry %d is committed, of epoch %d",
+			e.Sequence, committed[e.Sequence-1].Epoch)
 	case e.Sequence > n && n > 0 && e.LoggedAt < committed[n-1].LoggedAt:
-		return fmt.Errorf("logged time goes back from %d to %d", committed[n-1].LoggedAt, e.LoggedAt)
+		return violation.Expiry.Errorf("logged time goes back from %d to %d", committed[n-1].LoggedAt, e.LoggedAt)
 	}
 	return nil
 }
