@@ -17,7 +17,7 @@ import (
 )
 
 // replicaHost carries out what the replicas, which do no I/O, ask of their node: it creates and deletes their files,
-// publishes their views to readers, and tells them which resources are short. It implements replica.Driver and
+// publishes their views to readers, and tells them which resources are short. It implements replica.Host and
 // executor.Host. Its methods run on the executors' goroutines, so they must not wait for the disk.
 type replicaHost struct {
 	scope         *scope

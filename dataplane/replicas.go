@@ -291,7 +291,7 @@ func (l *localReplicas) createExecutors(
 			LogRetention:   int(min(c.MemtableSize, c.WALRetention) / flushedLogDivisor / replica.ExecutorGroups),
 			ExpiryBatch:    max(1, expiriesPerTick/replica.ExecutorGroups),
 			Owns:           func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == group },
-			Driver:         host,
+			Host:           host,
 
 			DetectSlow:        acks.update,
 			DetectSlowNetwork: roundTrips.update,

@@ -12,21 +12,21 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A backup finds its point in time with a hold: one node, the driver, asks all primaries to stop committing for a
+// A backup finds its point in time with a hold: one node, the initiator, asks all primaries to stop committing for a
 // moment, and to report their positions. Each position is the point of its partition.
 
 const (
 	// backupInterval is the mean time between two attempts to find a point in time, while faults are injected.
 	backupInterval = 700 * time.Millisecond
-	// slowHolds is the share of requests that a node handles late, while the driver's timer is equally late. The
-	// driver's timeout would otherwise hide a hold that has ended.
+	// slowHolds is the share of requests that a node handles late, while the initiator's timer is equally late. The
+	// initiator's timeout would otherwise hide a hold that has ended.
 	slowHolds = 0.15
 )
 
 var (
-	errNoDriver = errors.New("the node that is to drive the hold does not serve")
-	errNoReply  = errors.New("no reply")
-	errNotDone  = errors.New("no attempt has ended")
+	errNoInitiator = errors.New("the node that is to begin the hold does not serve")
+	errNoReply     = errors.New("no reply")
+	errNotDone     = errors.New("no attempt has ended")
 )
 
 // runBackups keeps looking for a point in time from random nodes until the faults end. The attempts may overlap.
@@ -48,13 +48,13 @@ func (w *world) probeBackup(failures int) {
 	})
 }
 
-// findPointInTime makes one attempt, and checks its result. If the driver crashes, done is not called.
+// findPointInTime makes one attempt, and checks its result. If the initiator crashes, done is not called.
 func (w *world) findPointInTime(done func(error)) {
 	n := w.nodes[w.pick(w.profile.nodes)]
 	p := n.process
 	canDrive := n.up && !p.isFenced()
 	if !canDrive || p.currentMap == nil || !p.currentMap.Placed() {
-		done(errNoDriver)
+		done(errNoInitiator)
 		return
 	}
 
@@ -79,7 +79,7 @@ func (w *world) findPointInTime(done func(error)) {
 		done(err)
 	}
 
-	p.later(0, func() { // a paused driver begins later, with its old map
+	p.later(0, func() { // a paused initiator begins later, with its old map
 		commitsBefore = w.coverage[entriesCommitted]
 		send(requests)
 	})
@@ -98,7 +98,7 @@ func (p *process) askToHold(q hold.Request, reply func([]hold.Reply, error)) {
 	}
 
 	carry := w.net.sendOnce
-	if q.To == p.n.id { // a request to the driver's own node bypasses the network
+	if q.To == p.n.id { // a request to the initiator's own node bypasses the network
 		to = p.n.index
 		carry = func(_, _ int, arrive func()) { arrive() }
 	}

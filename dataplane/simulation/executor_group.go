@@ -41,7 +41,7 @@ func (p *process) newExecutorGroup(number int, heldPromise time.Duration) *execu
 		LogRetention:     w.profile.logRetention,
 		StartedAt:        p.now(),
 		EarlierPromise:   heldPromise,
-		Driver:           p,
+		Host:             p,
 		DetectSlow:       p.slowDetector.Update,
 		Owns:             func(id partition.ID) bool { return p.group(id) == g },
 		Reserve:          p.reserve,

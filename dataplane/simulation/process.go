@@ -149,7 +149,7 @@ func (p *process) throttleLearners(g *replica.ExecutorGroup, now replica.Time) {
 	g.AllowCatchUp(now, min(allowed, backlog))
 }
 
-// Open implements replica.Driver.
+// Open implements replica.Host.
 func (p *process) Open(id partition.ID, lineage uint32) replica.State {
 	if p.states[id] != nil {
 		p.n.w.coverage[copiesReplaced]++
@@ -161,7 +161,7 @@ func (p *process) Open(id partition.ID, lineage uint32) replica.State {
 	return state
 }
 
-// Drop implements replica.Driver.
+// Drop implements replica.Host.
 func (p *process) Drop(id partition.ID) {
 	p.n.w.coverage[copiesDropped]++
 	p.endCopy(id)
@@ -169,7 +169,7 @@ func (p *process) Drop(id partition.ID) {
 	p.states[id] = nil
 }
 
-// Preserve implements replica.Driver. Simulated disks never lose synced data, so the entries that the copy would
+// Preserve implements replica.Host. Simulated disks never lose synced data, so the entries that the copy would
 // preserve were never committed.
 func (p *process) Preserve(partition.ID) bool {
 	p.n.w.coverage[copiesPreserved]++
@@ -210,7 +210,7 @@ func (p *process) rememberCorruption(id partition.ID) {
 	}
 }
 
-// Publish implements replica.Driver.
+// Publish implements replica.Host.
 func (p *process) Publish(id partition.ID, view *replica.View) {
 	w := p.n.w
 	old := p.views[id]

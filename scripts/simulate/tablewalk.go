@@ -48,7 +48,7 @@ var walkRules = []rule{
 	{"T5 a copy beyond the switchpoint joins the new lineage", violation.Divergence | violation.LostWrite, []edit{{replicaDir + "takeover.go",
 		"if isMissed &&", "if false && isMissed &&"}}},
 	{"T5 a copy is discarded before it is preserved", violation.LostWrite, []edit{{replicaDir + "takeover.go",
-		"Driver.Preserve(r.id)", "Driver.Preserve(r.id) || true"}}},
+		"Host.Preserve(r.id)", "Host.Preserve(r.id) || true"}}},
 	{"C5 a sole primary that shuts down stays in sync", violation.Unavailable, []edit{{livenessDir + "repair.go",
 		"if !h.hasResigned ||", "if true ||"}}},
 	{"C5 a primary reads after it has resigned", violation.StaleRead, []edit{{replicaDir + "lease.go",

@@ -71,16 +71,16 @@ type threeNodes struct {
 	messages, done int
 }
 
-// memtableDriver gives replicas no files.
-type memtableDriver struct{ shared sharedResources }
+// memtableHost gives replicas no files.
+type memtableHost struct{ shared sharedResources }
 
-func (d *memtableDriver) Open(id partition.ID, _ uint32) replica.State {
+func (d *memtableHost) Open(id partition.ID, _ uint32) replica.State {
 	d.shared.retained = retained.NewStore(retained.Options{})
 	return newPartition(id, 1, new(atomic.Int64), &d.shared)
 }
-func (*memtableDriver) Preserve(partition.ID) bool          { return true }
-func (*memtableDriver) Drop(partition.ID)                   {}
-func (*memtableDriver) Publish(partition.ID, *replica.View) {}
+func (*memtableHost) Preserve(partition.ID) bool          { return true }
+func (*memtableHost) Drop(partition.ID)                   {}
+func (*memtableHost) Publish(partition.ID, *replica.View) {}
 
 func newThreeNodes(tb testing.TB, c threeNodesCase) *threeNodes {
 	n := &threeNodes{threeNodesCase: c, tb: tb, now: replica.Time(time.Minute)}
@@ -91,7 +91,7 @@ func newThreeNodes(tb testing.TB, c threeNodesCase) *threeNodes {
 		m.Nodes = append(m.Nodes, partition.Node{ID: p.Node, Store: p.Store, IncarnationNumber: 1})
 		replicas = append(replicas, partition.Replica{Node: p.Node, Store: p.Store})
 		n.peers[i] = p
-		n.groups[i] = replica.NewExecutorGroup(replica.Config{Self: p, Driver: &memtableDriver{sharedResources{history: history.NewLog(256 << 20)}}})
+		n.groups[i] = replica.NewExecutorGroup(replica.Config{Self: p, Host: &memtableHost{sharedResources{history: history.NewLog(256 << 20)}}})
 	}
 
 	for i := range c.partitions {

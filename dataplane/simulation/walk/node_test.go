@@ -54,7 +54,7 @@ func (n *node) start() state.RegisterNode {
 	}}
 	c.LiveNodes = w.detector.ReadyToLead(w.now, w.machine.Map(), &c.Node)
 
-	config := replica.Config{Self: n.self, Timings: replica.DefaultTimings(), StartedAt: n.now, Driver: n, LogRetention: 1}
+	config := replica.Config{Self: n.self, Timings: replica.DefaultTimings(), StartedAt: n.now, Host: n, LogRetention: 1}
 	config.Timings.HashCheckInterval = time.Second
 	config.Timings.ReadmitBackoff = 100 * time.Millisecond
 	config.Timings.SlowReplicaAfter = -1
@@ -206,7 +206,7 @@ func (m *member) installSnapshot(meta replica.SnapshotMeta) {
 	m.later(snapshotEvent, func() { m.group.FinishSnapshotInstall(m.now, meta, m.newState(meta.Applied.Sequence, m.disk.file)) })
 }
 
-// Open implements replica.Driver.
+// Open implements replica.Host.
 func (n *node) Open(id partition.ID, lineage uint32) replica.State {
 	m := n.members[id]
 	if m.state != nil {
@@ -218,7 +218,7 @@ func (n *node) Open(id partition.ID, lineage uint32) replica.State {
 	return m.newState(0, f)
 }
 
-// Preserve implements replica.Driver.
+// Preserve implements replica.Host.
 func (n *node) Preserve(id partition.ID) bool {
 	isDone := n.w.IntN(2) == 0
 	if isDone {
@@ -228,10 +228,10 @@ func (n *node) Preserve(id partition.ID) bool {
 	return isDone
 }
 
-// Drop implements replica.Driver.
+// Drop implements replica.Host.
 func (n *node) Drop(partition.ID) {
 	n.w.failf(violation.LostWrite, "%s deletes a copy that the map lists", n)
 }
 
-// Publish implements replica.Driver.
+// Publish implements replica.Host.
 func (n *node) Publish(id partition.ID, v *replica.View) { n.members[id].view = v }

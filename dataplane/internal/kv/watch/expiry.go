@@ -7,7 +7,7 @@ import (
 )
 
 // A primary deletes expired values at a limited rate, so a deletion may be minutes late. Because reading an expired
-// value deletes it immediately, the hub's driver (see Hub) reads, or "probes", each watched key when its value is due
+// value deletes it immediately, the hub's host (see Hub) reads, or "probes", each watched key when its value is due
 // to expire.
 
 // ProbeTimeout is the time after which a probe without a result is due again.
@@ -23,7 +23,7 @@ type probeSchedule struct {
 // reset makes a probe due, and discards the results of earlier ones.
 func (s *probeSchedule) reset() { *s = probeSchedule{changes: s.changes + 1} }
 
-// Probe asks the driver for a linearizable read of a watched key.
+// Probe asks the host for a linearizable read of a watched key.
 type Probe struct {
 	Partition partition.ID
 	Key       string

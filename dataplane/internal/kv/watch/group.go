@@ -152,7 +152,7 @@ func (g *group) idleBookmark(last *message, now time.Time) *Content {
 	h := g.hub
 
 	// Timers fire whether or not a CPU is free. On a busy node, thousands of watches would pile up at the hub's lock,
-	// and the driver would wait behind them. So they take turns, and yield for the same reason as in passToken.
+	// and the host would wait behind them. So they take turns, and yield for the same reason as in passToken.
 	h.bookmarkTurns <- struct{}{}
 	defer func() { <-h.bookmarkTurns }()
 	runtime.Gosched()

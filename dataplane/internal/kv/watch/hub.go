@@ -28,15 +28,15 @@ const encodingFactor = 2
 const encodingShare = 4
 
 // Hub passes committed entries to the watches of a node. Watches of the same key or prefix form a group, and share its
-// messages. The hub does no I/O. Its driver, which is the data node or the simulator, calls Followed, reads the entries
+// messages. The hub does no I/O. Its host, which is the data node or the simulator, calls Followed, reads the entries
 // of these partitions, and calls Take and Flush. All methods are safe for concurrent use.
 type Hub struct {
-	// Behind returns the partitions of a range whose newest changes this node may not know. The driver
+	// Behind returns the partitions of a range whose newest changes this node may not know. The host
 	// sets Behind before the first watch. If it is nil, no partition is behind. Behind must not call the hub.
 	Behind func(first partition.ID, count int) []partition.ID
 
 	limit int64         // the size limit of all messages together
-	wake  chan struct{} // the channel holds a token if the driver has new work
+	wake  chan struct{} // the channel holds a token if the host has new work
 	// bookmarkTurns holds a token for each watch that prepares an idle bookmark.
 	bookmarkTurns chan struct{}
 
@@ -275,7 +275,7 @@ func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 			hadChanges = true
 			if g.shouldMerge() {
 				h.markDirty(g)
-				h.signal() // the driver must call Flush again, even if nothing else changes
+				h.signal() // the host must call Flush again, even if nothing else changes
 				continue
 			}
 			h.flush(g, now)

@@ -60,7 +60,7 @@ func (l *targetList) prune() {
 }
 
 // PruneTargets stops asking other nodes for the changes of targets that are no longer watched. Because every node must
-// then be sent the whole list again, the driver calls it only every few seconds.
+// then be sent the whole list again, the host calls it only every few seconds.
 func (h *Hub) PruneTargets() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -131,7 +131,7 @@ func (g *group) markAwaited(at *Offsets) (isCovered bool) {
 	return isCovered
 }
 
-// TakeAwaited returns the partitions for which a watch has waited since the last call. The driver sends Hurry to the
+// TakeAwaited returns the partitions for which a watch has waited since the last call. The host sends Hurry to the
 // nodes that it is polling for them.
 func (h *Hub) TakeAwaited() (awaited []partition.ID) {
 	h.mu.Lock()

@@ -111,13 +111,13 @@ func (testHost) Report(replica.Observation)         {}
 func (testHost) Recover(replica.Overdue)            {}
 func (h testHost) Go(read func())                   { h.reads <- read }
 
-// memoryDriver keeps the states of replicas in memory, and publishes nothing.
-type memoryDriver struct{}
+// memoryHost keeps the states of replicas in memory, and publishes nothing.
+type memoryHost struct{}
 
-func (memoryDriver) Open(partition.ID, uint32) replica.State { return memoryState{} }
-func (memoryDriver) Preserve(partition.ID) bool              { return true }
-func (memoryDriver) Drop(partition.ID)                       {}
-func (memoryDriver) Publish(partition.ID, *replica.View)     {}
+func (memoryHost) Open(partition.ID, uint32) replica.State { return memoryState{} }
+func (memoryHost) Preserve(partition.ID) bool              { return true }
+func (memoryHost) Drop(partition.ID)                       {}
+func (memoryHost) Publish(partition.ID, *replica.View)     {}
 
 // startExecutor starts the executor of a node that has the only replica of each of 16 partitions.
 func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop func()) {
@@ -150,8 +150,8 @@ func startExecutorWithClock(t testing.TB, limit int64, d *testDisk, now func() r
 	for i := range replica.ExecutorGroups {
 		e.AddGroup(i, replica.NewExecutorGroup(replica.Config{
 			Self: self, Timings: replica.DefaultTimings(), StartedAt: now(),
-			Owns:   func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == i },
-			Driver: memoryDriver{}, Reserve: e.Reserve,
+			Owns: func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == i },
+			Host: memoryHost{}, Reserve: e.Reserve,
 		}))
 	}
 	Set{e}.SetMap(m)
@@ -354,7 +354,7 @@ func TestOverdueTicksDoNotCountAgainstSecondaries(t *testing.T) { // C3
 	})
 
 	self := replica.Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1, ID: 1}}
-	group := replica.NewExecutorGroup(replica.Config{Self: self, StartedAt: now, Driver: memoryDriver{}})
+	group := replica.NewExecutorGroup(replica.Config{Self: self, StartedAt: now, Host: memoryHost{}})
 	group.SetConnected(now, "n2", true)
 	e.AddGroup(0, group)
 	Set{e}.SetMap(&partition.Map{

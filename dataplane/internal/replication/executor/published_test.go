@@ -183,11 +183,11 @@ func TestReadOnSecondary(t *testing.T) {
 	put := func(sequence uint64, key string) *entry.Entry {
 		return &entry.Entry{Position: entry.Position{Sequence: sequence, Epoch: 3}, Kind: entry.Put, Key: []byte(key), Value: []byte("v")}
 	}
-	driver := &storageDriver{engine: engine}
+	host := &storageHost{engine: engine}
 	now := replica.Time(time.Hour)
 	group := replica.NewExecutorGroup(replica.Config{
 		Self: replica.Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}, StartedAt: now,
-		Driver: driver,
+		Host: host,
 	})
 
 	conf := partition.Configuration{
@@ -216,7 +216,7 @@ func TestReadOnSecondary(t *testing.T) {
 	p.Install(0, state)
 
 	read := func(key string) metrics.Read {
-		p.Publish(0, driver.view)
+		p.Publish(0, host.view)
 		_, result := p.Read(&replica.Operation{Action: replica.Get, Key: []byte(key)}, func() replica.Time { return now })
 		return result
 	}
@@ -287,18 +287,18 @@ func TestServes(t *testing.T) {
 	}
 }
 
-// storageDriver keeps the states of replicas in an engine, and remembers the last view.
-type storageDriver struct {
-	memoryDriver
+// storageHost keeps the states of replicas in an engine, and remembers the last view.
+type storageHost struct {
+	memoryHost
 	engine *storage.Engine
 	view   *replica.View
 }
 
-func (d *storageDriver) Open(id partition.ID, lineage uint32) replica.State {
+func (d *storageHost) Open(id partition.ID, lineage uint32) replica.State {
 	return d.engine.CreatePartition(id, lineage)
 }
 
-func (d *storageDriver) Publish(_ partition.ID, view *replica.View) { d.view = view }
+func (d *storageHost) Publish(_ partition.ID, view *replica.View) { d.view = view }
 
 // A flush that needs a larger memory map waits for the scans of its file, and blocks new scans. So two lists with
 // opposite orders could wait for each other, and a list with two scans of one file for itself.

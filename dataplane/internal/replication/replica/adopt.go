@@ -34,7 +34,7 @@ type mapState struct {
 	frozenUpTo    uint64 // the replicas adopt nothing until a map above this version arrives: see Freeze
 }
 
-// SetMap gives the executor group the next map. The driver passes the maps in order. A map that names a
+// SetMap gives the executor group the next map. The host passes the maps in order. A map that names a
 // superseding incarnation of this node fences the group (F1).
 func (g *ExecutorGroup) SetMap(now Time, m *partition.Map) {
 	g.advanceClock(now)
@@ -265,7 +265,7 @@ func (r *replica) persistAdoption() {
 func (r *replica) ensureCopy() {
 	if !r.hasCopy() {
 		r.lineage = r.conf.Lineage
-		r.state = r.group.cfg.Driver.Open(r.id, r.lineage)
+		r.state = r.group.cfg.Host.Open(r.id, r.lineage)
 		r.unverified = r.conf.Epoch > 1 // the WAL may have lost all records of an earlier copy
 	}
 }
@@ -365,7 +365,7 @@ const NotFrozen = 0
 
 // Freeze stops the replicas from adopting configurations until SetMap receives a map above version.
 //
-// When the coordinators have reverted to an old map, they recover the current one from the nodes' reports. The driver
+// When the coordinators have reverted to an old map, they recover the current one from the nodes' reports. The host
 // calls Freeze before it reports the result of Copies, because maps and messages from the lost history may still
 // arrive, and would make the report outdated.
 func (g *ExecutorGroup) Freeze(version uint64) { g.frozenUpTo = max(g.frozenUpTo, version) }
@@ -397,7 +397,7 @@ func (r *replica) tryDrop() {
 		return
 	}
 
-	r.group.cfg.Driver.Drop(r.id)
+	r.group.cfg.Host.Drop(r.id)
 	r.forgetCopy()
 	r.publish()
 }

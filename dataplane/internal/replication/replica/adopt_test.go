@@ -136,8 +136,8 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 	const partitions = 128
 	m := manyPartitions(partitions)
 	group := NewExecutorGroup(Config{
-		Self:   Peer{Node: "n1", Store: 101, Incarnation: partition.Incarnation{Number: 1}},
-		Driver: &testNode{},
+		Self: Peer{Node: "n1", Store: 101, Incarnation: partition.Incarnation{Number: 1}},
+		Host: &testNode{},
 	})
 
 	now := Time(time.Hour)

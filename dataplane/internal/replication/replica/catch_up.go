@@ -29,7 +29,7 @@ func (g *ExecutorGroup) Trim(id partition.ID, sequence uint64) {
 	if r := g.replicas[id]; r != nil {
 		r.trim(sequence)
 		g.schedule.slots[r.slot].logBytes = r.logBytes()
-		g.schedule.earliest = NoTime // request a tick, because the driver publishes the log's size only after one
+		g.schedule.earliest = NoTime // request a tick, because the host publishes the log's size only after one
 	}
 }
 
@@ -172,7 +172,7 @@ func (s *replicaSet) isPaused(pr *progress, now Time) bool {
 // An executor group serves one learner at a time, with one message in flight. That bounds the memory of a catch-up
 // regardless of how many partitions need one.
 
-// RetainedRead asks the driver to read retained entries for a learner. The driver must respond with FinishRetainedRead.
+// RetainedRead asks the host to read retained entries for a learner. The host must respond with FinishRetainedRead.
 type RetainedRead struct {
 	Partition partition.ID
 	To        partition.NodeID
@@ -266,7 +266,7 @@ func (g *ExecutorGroup) isReadWanted(read RetainedRead) bool {
 	return pr != nil
 }
 
-// startRetainedRead hands the next read to the driver once the current one has ended.
+// startRetainedRead hands the next read to the host once the current one has ended.
 func (g *ExecutorGroup) startRetainedRead() {
 	q := &g.retainedReads
 	skipped := 0
@@ -385,7 +385,7 @@ func (q *retainedQueue) timeOut(now Time, send *retainedSend) bool {
 // partition would need one snapshot after another. Every request carries a unique ID, so that parts of two snapshots
 // are never mixed.
 
-// SnapshotRequest asks the driver to send the partition's state to a learner (K1). The driver calls
+// SnapshotRequest asks the host to send the partition's state to a learner (K1). The host calls
 // StartSnapshotSend at the start, and FinishSnapshotSend at the end.
 type SnapshotRequest struct {
 	Partition partition.ID
@@ -397,7 +397,7 @@ type SnapshotRequest struct {
 // snapshotSend is the state of the snapshots for one learner.
 type snapshotSend struct {
 	id          uint64 // the ID of the latest request, or noID
-	started     bool   // the driver has begun to send the snapshot
+	started     bool   // the host has begun to send the snapshot
 	retainAfter uint64 // once the snapshot has started, the entries after this sequence stay in memory for the learner
 	retainUntil Time   // after the snapshot, these entries stay until this time, or until the learner replies
 	failures    int    // the number of failures in a row
@@ -442,7 +442,7 @@ func (g *ExecutorGroup) requestedSnapshot(request SnapshotRequest) (*replica, *p
 	return r, pr
 }
 
-// StartSnapshotSend reports whether a request is still valid. If so, the driver sends the current state, and the
+// StartSnapshotSend reports whether a request is still valid. If so, the host sends the current state, and the
 // executor group retains all later entries for the learner. Nothing is retained for a request that is still queued,
 // because the loss of a disk queues one for every partition of that node.
 func (g *ExecutorGroup) StartSnapshotSend(now Time, request SnapshotRequest) bool {
@@ -512,7 +512,7 @@ type SnapshotMeta struct {
 	Lineage        uint32
 	ID             uint64           // the ID of the request
 	Applied        entry.Position   // the last entry that the state contains
-	LoggedAt       entry.LoggedTime // the state's logged time, which the learner's driver sets after the installation
+	LoggedAt       entry.LoggedTime // the state's logged time, which the learner's host sets after the installation
 	EstimatedBytes int64            // the rough size of all chunks, for progress displays and the check of disk space
 }
 
@@ -535,7 +535,7 @@ func (g *ExecutorGroup) WantsSnapshot(meta SnapshotMeta) bool {
 	return isSameLineage && meta.Applied.Sequence > max(r.applied, r.accepted)
 }
 
-// StartSnapshotInstall reports whether the driver may replace the copy on disk with a snapshot. If so, the replica
+// StartSnapshotInstall reports whether the host may replace the copy on disk with a snapshot. If so, the replica
 // ignores messages and takes nothing over until FinishSnapshotInstall or AbortSnapshotInstall.
 func (g *ExecutorGroup) StartSnapshotInstall(meta SnapshotMeta) bool {
 	if !g.WantsSnapshot(meta) {

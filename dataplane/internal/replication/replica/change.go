@@ -213,7 +213,7 @@ func (r *replica) sendChangeIfDue() {
 }
 
 // ChangeNotSent reports that one proposal of Output.Changes was never sent to a coordinator, and
-// will not be. The driver calls ChangeNotSent at most once for each proposal, and never for a proposal that a
+// will not be. The host calls ChangeNotSent at most once for each proposal, and never for a proposal that a
 // coordinator may have received.
 func (g *ExecutorGroup) ChangeNotSent(now Time, notSent partition.Change) {
 	g.advanceClock(now)

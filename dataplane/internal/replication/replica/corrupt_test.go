@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A corrupt copy is not used any more. The driver gets an observation with the reason, and the status
+// A corrupt copy is not used any more. The host gets an observation with the reason, and the status
 // shows the mark until another copy has replaced this one.
 func TestCorruptReplicaIsReported(t *testing.T) {
 	t.Parallel()

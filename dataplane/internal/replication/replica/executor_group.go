@@ -24,8 +24,8 @@ import (
 // Step admits messages only from the newest known incarnation of a node, and from the store that the map names. An
 // acknowledgement from any other process proves nothing about the disk that the map relies on (W2).
 //
-// An executor group does no I/O itself, but collects the work of its inputs for the driver. It acknowledges and commits
-// only entries that the driver has reported as synced, so the driver may send messages before the records reach the
+// An executor group does no I/O itself, but collects the work of its inputs for the host. It acknowledges and commits
+// only entries that the host has reported as synced, so the host may send messages before the records reach the
 // disk (W2, W3). A fenced group hands out nothing but responses (F1).
 
 // ExecutorGroups is the number of executor groups per node. It is part of the protocol between nodes: a
@@ -216,8 +216,8 @@ func (g *ExecutorGroup) replica(id partition.ID) *replica {
 	return r
 }
 
-// Output is the work that an ExecutorGroup leaves to its driver. The driver hands the records to the WAL, then
-// sends the messages and the responses, and does the rest. The driver does not wait for the WAL in
+// Output is the work that an ExecutorGroup leaves to its host. The host hands the records to the WAL, then
+// sends the messages and the responses, and does the rest. The host does not wait for the WAL in
 // between: the executor group acknowledges and commits entries only after ExecutorGroup.Synced.
 type Output struct {
 	// Records are for the WAL. The records of each partition are in order.
@@ -231,7 +231,7 @@ type Output struct {
 	RetainedReads    []RetainedRead
 	SnapshotRequests []SnapshotRequest
 	Observations     []Observation
-	Overdue          []Overdue // the driver runs twophase.Recover for each
+	Overdue          []Overdue // the host runs twophase.Recover for each
 }
 
 // TakeOutput moves the output of all inputs since the last call into out. It reuses the slices of out,
@@ -282,7 +282,7 @@ func (g *ExecutorGroup) send(to partition.NodeID, m Message) {
 	g.out.Messages = append(g.out.Messages, Envelope{To: to, Message: m})
 }
 
-// The rest of this file defines what a group requires from its driver, the code that runs it in a node or in the
+// The rest of this file defines what a group requires from its host, the code that runs it in a node or in the
 // simulator: the settings, the storage, and the replicas' data (their copies) that was recovered at startup. The group
 // validates little of this, and relies on the contracts below.
 //
@@ -347,7 +347,7 @@ const (
 	defaultLogRetention     = 64 << 20
 )
 
-// Config configures an ExecutorGroup. Self and Driver are required, and the other fields have defaults.
+// Config configures an ExecutorGroup. Self and Host are required, and the other fields have defaults.
 type Config struct {
 	Self    Peer
 	Timings Timings
@@ -373,17 +373,17 @@ type Config struct {
 	DetectSlow func(Time, AckTimes) (Speeds, []Observation)
 	// DetectSlowNetwork is like DetectSlow, for a second detector that compares the round trips of beacons.
 	DetectSlowNetwork func(Time, AckTimes) (Speeds, []Observation)
-	// Reserve is called before a primary copies stored values for an operation. If it returns false, the driver has
+	// Reserve is called before a primary copies stored values for an operation. If it returns false, the host has
 	// taken the operation back, and the group neither logs it nor responds. Reserve must not call the group.
 	// If it is nil, there is no limit.
 	Reserve func(Operation, Copies) bool
-	// Driver stores the states of the replicas, and receives their views.
-	Driver Driver
+	// Host stores the states of the replicas, and receives their views.
+	Host Host
 }
 
-// Driver is the part of an executor group's driver that the group calls during an input. All other work is in the
+// Host contains the methods that an executor group calls on its host during an input. All other work is in the
 // Output. The methods must not block, and must not call the group.
-type Driver interface {
+type Host interface {
 	// Open returns the empty state of a new replica. If the partition has a copy, that copy goes to the quarantine.
 	// The replacement may reach the disk later, but before the records that follow it.
 	Open(id partition.ID, lineage uint32) State

@@ -21,7 +21,7 @@ type cluster struct {
 	m                *partition.Map
 	cut              map[[2]partition.NodeID]bool
 	acceptChanges    bool                                         // proposed changes are applied
-	dropChanges      bool                                         // the driver reports proposed changes as not sent
+	dropChanges      bool                                         // the host reports proposed changes as not sent
 	hold             func(from partition.NodeID, e Envelope) bool // hold moves a message to held; nil: none
 	held             []delivery
 	responses        map[string]Response
@@ -90,19 +90,19 @@ func (c *cluster) sorted() []*testNode {
 	return out
 }
 
-// Open implements Driver.
+// Open implements Host.
 func (n *testNode) Open(partition.ID, uint32) State {
 	n.disk = nil
 	n.state = newTestState()
 	return n.state
 }
 
-// Drop implements Driver.
+// Drop implements Host.
 func (n *testNode) Drop(partition.ID) {}
 
 func (n *testNode) Preserve(partition.ID) bool { return n.isPreserved }
 
-// Publish implements Driver.
+// Publish implements Host.
 func (n *testNode) Publish(_ partition.ID, v *View) { n.view = v }
 
 // start starts a new executor group from the node's disk.
@@ -113,7 +113,7 @@ func (n *testNode) start(earlierPromise time.Duration) {
 	n.view = nil
 	n.group = NewExecutorGroup(Config{
 		Self: n.self, StartedAt: n.c.now, EarlierPromise: earlierPromise,
-		Driver: n,
+		Host: n,
 	})
 
 	if len(n.disk) > 0 {

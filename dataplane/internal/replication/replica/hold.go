@@ -86,7 +86,7 @@ func (g *ExecutorGroup) Decisions(p partition.ID) []entry.Decision {
 }
 
 // Hold stops the commits of a serving or stranded primary until Resume, and returns its applied state (B1). The
-// driver must add the Tail in the same step, and pass each ID to a partition at most once.
+// host must add the Tail in the same step, and pass each ID to a partition at most once.
 func (g *ExecutorGroup) Hold(now Time, id uint64, p partition.ID) (Point, HoldResult) {
 	g.advanceClock(now)
 	r := g.replicas[p]
@@ -104,7 +104,7 @@ func (g *ExecutorGroup) Hold(now Time, id uint64, p partition.ID) (Point, HoldRe
 }
 
 // Resume ends a hold. Held means that no primary has committed an entry of the partition since Hold (B2). The
-// driver must read the clock after the request has arrived.
+// host must read the clock after the request has arrived.
 func (g *ExecutorGroup) Resume(now Time, id uint64, p partition.ID) HoldResult {
 	g.advanceClock(now)
 	r := g.replicas[p]

@@ -422,7 +422,7 @@ func (r *replica) lease() (until Time, alone bool) {
 }
 
 // hasLease reports whether the lease holds at the time of this input. Responses that rely on the lease
-// are marked, and the driver checks the lease again before sending such a response (Response.CheckLease).
+// are marked, and the host checks the lease again before sending such a response (Response.CheckLease).
 func (r *replica) hasLease() bool {
 	until, alone := r.lease()
 	return alone || r.group.now < until

@@ -320,7 +320,7 @@ func TestPromiseLengthFollowsLease(t *testing.T) { // L2
 	timings.Promise = 25 * time.Second
 	group := NewExecutorGroup(Config{
 		Self: c.nodes["n2"].self, Timings: timings, StartedAt: c.now,
-		Driver: &testNode{},
+		Host: &testNode{},
 	})
 	group.SetMap(c.now, c.m)
 

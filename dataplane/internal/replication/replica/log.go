@@ -134,7 +134,7 @@ type unsynced struct {
 	mark    partition.Mark  // whether the replica is recorded as corrupt after the record
 }
 
-// writeRecord hands a replica's WAL record to the driver. It remembers the position of its entry and its adopted epoch,
+// writeRecord hands a replica's WAL record to the host. It remembers the position of its entry and its adopted epoch,
 // either of which may be zero, until Synced reports that the record is on disk.
 func (g *ExecutorGroup) writeRecord(r *replica, last entry.Position, adopted partition.Epoch, record entry.Record) {
 	g.out.Records = append(g.out.Records, record)

@@ -105,7 +105,7 @@ type Message struct {
 	Logged  entry.LoggedTime
 	Entries []*entry.Entry
 	// Large means that an entry contains a large value, or must not overtake a large value that was sent to the
-	// same node before. The driver may send such messages, in order, on a connection of their own.
+	// same node before. The host may send such messages, in order, on a connection of their own.
 	// The field is not encoded.
 	Large bool
 

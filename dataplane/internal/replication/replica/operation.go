@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A driver submits operations to a primary, and each operation receives exactly one response.
+// A host submits operations to a primary, and each operation receives exactly one response.
 //
 // Senders retry on the strength of an Outcome, so "nothing was logged" must be a proof. An operation is logged only in
 // the epoch that it names, and before its deadline. Once a write is logged, its outcome is Done or Unknown. Otherwise a
@@ -114,7 +114,7 @@ type Operation struct {
 	// replica adopts Epoch.
 	Epoch      partition.Epoch
 	Deadline   Time            // the operation is not logged after this time of this node's clock
-	Tag        any             // the driver gets the Tag back in the Response
+	Tag        any             // the host gets the Tag back in the Response
 	Request    entry.RequestID // the ID of a write; zero for reads (Q3)
 	LowestOpen uint64          // the sender has finished all its requests with a lower counter (Q3)
 	// Attempt counts the attempts of Request, if an earlier attempt in Epoch got no response; otherwise
@@ -337,8 +337,8 @@ func (r *Response) OmitLongValue(maxSize int) {
 	}
 }
 
-// CheckLease returns the response, or LeaseExpired if the response's lease has expired. The driver reads
-// the clock after the input that produced the response, and passes that reading as now. The driver may
+// CheckLease returns the response, or LeaseExpired if the response's lease has expired. The host reads
+// the clock after the input that produced the response, and passes that reading as now. The host may
 // retry an operation whose lease expired.
 func (r Response) CheckLease(now Time) Response {
 	if r.Leased && now >= r.LeaseUntil {

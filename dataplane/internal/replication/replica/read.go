@@ -28,7 +28,7 @@ const (
 )
 
 // View is what readers outside the executor may know of a replica. Only the times of its lease or grant change.
-// For any other change, a replica publishes a new View (Driver.Publish).
+// For any other change, a replica publishes a new View (Host.Publish).
 type View struct {
 	Epoch       partition.Epoch
 	Lineage     uint32
@@ -148,7 +148,7 @@ func (r *replica) publish() {
 		lockedKeys:  &r.transactions.locks.published,
 	}
 	r.view.renew(until, origin, r.grantHorizon)
-	r.group.cfg.Driver.Publish(r.id, r.view)
+	r.group.cfg.Host.Publish(r.id, r.view)
 }
 
 // tryRead responds to a Get from the applied state. It returns false, and does nothing, if the value has expired.
@@ -187,7 +187,7 @@ func (r *replica) tryRead(op *Operation) bool {
 	}
 
 	if !r.group.cfg.reserve(op, Copies{Returned: size}) {
-		return true // the driver has taken the operation back
+		return true // the host has taken the operation back
 	}
 	response.Value, _, _, err = r.state.Get(op.Key)
 	if err != nil {

@@ -38,7 +38,7 @@ func (r *replica) broadcastAppend() {
 	for _, pr := range r.progress {
 		switch {
 		case pr.state == stateSnapshot || pr.state == stateRetained:
-			// The replica is catching up from disk, which the driver takes care of.
+			// The replica is catching up from disk, which the host takes care of.
 		case r.isPaused(pr, r.group.now):
 			// The learner was slower than the writes, and receives nothing for now.
 		case r.role == Comparing && (!r.comparesWith(pr, r.unverified) || r.takeover.knowsLogOf(pr.node)):
@@ -528,7 +528,7 @@ func (r *replica) tickProgress() {
 			if isSilent || r.group.retainedReads.timeOut(now, &pr.retainedSend) {
 				pr.state = stateProbe
 			}
-		case stateSnapshot: // the driver reports when the snapshot ends
+		case stateSnapshot: // the host reports when the snapshot ends
 		}
 	}
 }

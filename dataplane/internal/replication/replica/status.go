@@ -15,8 +15,8 @@ import (
 //   - Unverified keeps the coordinators from removing the only complete log (T4).
 //   - LogEnd is set only when the whole log is on disk, because a new lineage may begin there (T5).
 //
-// The state machine does no I/O, so it hands noteworthy events to its driver instead of logging them. Observations only
-// inform operators: the protocol remains correct if the driver drops them.
+// The state machine does no I/O, so it hands noteworthy events to its host instead of logging them. Observations only
+// inform operators: the protocol remains correct if the host drops them.
 
 // Status describes a replica for operators, metrics and invariants.
 type Status struct {
@@ -174,7 +174,7 @@ const (
 	HoldEnded
 )
 
-// Observation is something that a replica or its executor group has noticed. The driver counts and logs it.
+// Observation is something that a replica or its executor group has noticed. The host counts and logs it.
 type Observation struct {
 	Kind        ObservationKind
 	Partition   partition.ID

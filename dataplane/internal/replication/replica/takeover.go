@@ -335,7 +335,7 @@ func (r *replica) trySettleLineage() (isSettled bool) {
 			r.preserved = true
 			r.publish()
 			r.applyTo(r.log.last().Sequence)
-			return r.group.cfg.Driver.Preserve(r.id)
+			return r.group.cfg.Host.Preserve(r.id)
 		}
 		if s.From == lineage {
 			lineage = s.To

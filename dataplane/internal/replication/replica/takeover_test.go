@@ -271,7 +271,7 @@ func TestRecoveredMapEndsTrustInCleanStop(t *testing.T) { // T4
 		c := newCluster(t, 3)
 		conf := c.m.Partitions[0]
 		n2 := c.nodes["n2"]
-		n2.group = NewExecutorGroup(Config{Self: n2.self, StartedAt: c.now, Driver: n2})
+		n2.group = NewExecutorGroup(Config{Self: n2.self, StartedAt: c.now, Host: n2})
 		n2.group.Load(Copy{Lineage: conf.Lineage, Adopted: conf.Epoch, State: newTestState(), Verified: true})
 		conf.Epoch += gap
 		c.publish(conf)

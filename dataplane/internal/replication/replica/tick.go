@@ -26,7 +26,7 @@ type schedule struct {
 	visited  []*replica // the replicas of the latest tick
 	lastTick Time
 
-	plannedTick Time          // when the driver intends to tick next, or never if it announced no tick
+	plannedTick Time          // when the host intends to tick next, or never if it announced no tick
 	lostTime    time.Duration // the sum of the delays of all ticks
 }
 
@@ -44,7 +44,7 @@ const (
 	// maxTickDelay is the longest time between two ticks. After a longer time the executor group assumes that the
 	// process was paused, and restarts all timeouts: a paused process receives no replies.
 	maxTickDelay = 500 * time.Millisecond
-	// maxSleep is the longest time after a tick for which NextTick lets the driver sleep.
+	// maxSleep is the longest time after a tick for which NextTick lets the host sleep.
 	maxSleep = maxTickDelay / 2
 	// maxStretch is the factor by which overdue ticks can lengthen a wait for a reply. The ticks of a busy executor are
 	// overdue too, and writes wait for as long as a silent secondary stays in sync (C3).
@@ -52,9 +52,9 @@ const (
 )
 
 // NextTick returns when the executor group needs its next tick. Any input may make that time earlier. As long as the
-// time is in the past, the driver calls Tick every 10 to 50 ms.
+// time is in the past, the host calls Tick every 10 to 50 ms.
 func (g *ExecutorGroup) NextTick() Time {
-	// The driver reports the end of backpressure with a tick. Low disk space rejects no write, and may last for months.
+	// The host reports the end of backpressure with a tick. Low disk space rejects no write, and may last for months.
 	isUnderPressure := len(g.pacing.delayed) > 0 || g.backpressure&^LowDiskSpace != NoBackpressure
 	isDue := g.schedule.allDue || g.beacons.due
 	if isDue || isUnderPressure || !g.registered {
@@ -63,7 +63,7 @@ func (g *ExecutorGroup) NextTick() Time {
 	return min(g.schedule.earliest, g.beacons.nextAt, g.schedule.lastTick.Add(maxSleep))
 }
 
-// PlanTick announces that the driver will call Tick by that time, unless it is starved of CPU.
+// PlanTick announces that the host will call Tick by that time, unless it is starved of CPU.
 func (g *ExecutorGroup) PlanTick(at Time) { g.schedule.plannedTick = min(g.schedule.plannedTick, at) }
 
 // runTime is a reading of a clock that stands still while a tick is overdue. The waits for replies use this clock,

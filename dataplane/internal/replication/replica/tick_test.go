@@ -102,7 +102,7 @@ func TestTrimAsksForTick(t *testing.T) {
 	g := c.nodes["n2"].group
 	g.Trim(0, c.status("n2").Applied)
 	if next := g.NextTick(); next > c.now {
-		t.Errorf("got a tick in %v, want one at once: the driver publishes the size of the logs after a tick", next.Sub(c.now))
+		t.Errorf("got a tick in %v, want one at once: the host publishes the size of the logs after a tick", next.Sub(c.now))
 	}
 }
 

@@ -32,7 +32,7 @@ func (r *replica) evaluateTransaction(op *Operation, ef *effect) error {
 
 	if len(ef.writes) > 0 {
 		if !r.group.cfg.reserve(op, Copies{Logged: ev.touchedBytes}) {
-			return nil // the driver has taken the operation back
+			return nil // the host has taken the operation back
 		}
 		ef.needsEntry = true
 		ef.result = string(ev.result.Encode())
@@ -355,7 +355,7 @@ func (ev *evaluation) increment(
 
 // An operation of a few bytes can make the primary copy megabytes, either into its response or, for a touch, into the
 // log. The primary therefore first evaluates an operation using only the sizes of the values. It then copies the values
-// that fit into the sender's memory, after its own driver has reserved their total size. Both steps happen in one call
+// that fit into the sender's memory, after its own host has reserved their total size. Both steps happen in one call
 // to the executor group, so no value changes in between.
 
 // Copies counts the bytes of stored values that a primary copies for one operation.
@@ -364,7 +364,7 @@ type Copies struct {
 	Logged   int // touches write these bytes to the log again
 }
 
-// reserve reports whether the primary may copy values for an operation. If not, the driver is responsible for the
+// reserve reports whether the primary may copy values for an operation. If not, the host is responsible for the
 // operation again, and the caller must neither log it nor respond.
 func (c *Config) reserve(op *Operation, copies Copies) bool {
 	if copies == (Copies{}) || c.Reserve == nil {

@@ -15,7 +15,7 @@ import (
 
 // effect is what an evaluated operation is about to log.
 type effect struct {
-	needsEntry bool // if not, the operation has its verdict, or the driver has taken it back
+	needsEntry bool // if not, the operation has its verdict, or the host has taken it back
 
 	// These fields describe the key of a write of one key, as the results of newestState.version do.
 	current entry.Version
@@ -95,7 +95,7 @@ func (r *replica) logWrite(op *Operation, ef *effect) error {
 		e.Value = op.Result.Details
 	case Touch:
 		if !r.group.cfg.reserve(op, Copies{Logged: r.newest.loggedSize(op, nil)}) {
-			return nil // the driver has taken the operation back
+			return nil // the host has taken the operation back
 		}
 		value, version, err := r.newest.value(op.Key)
 		if err != nil {
