@@ -125,12 +125,12 @@ func (w *world) checkHistories() {
 		histories[k] = append(histories[k], w.expirySpans(k)...)
 		histories[k] = append(histories[k], w.transactionSpans(k)...)
 
-		verdict := checkHistory(histories[k])
+		result := checkHistory(histories[k])
 		w.coverage[historiesChecked]++
-		if verdict == porcupine.Unknown {
+		if result == porcupine.Unknown {
 			w.coverage[historiesUndecided]++
 		}
-		if verdict == porcupine.Illegal {
+		if result == porcupine.Illegal {
 			w.fail(violation.WrongResult, "the history of %s is not linearizable", k.name)
 			for _, s := range histories[k] {
 				c := s.call

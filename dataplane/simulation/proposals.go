@@ -37,15 +37,15 @@ func (c *coordinator) reviewChanges(changes []partition.Change) {
 	w := c.w
 	var reviewed []partition.Change
 	for _, change := range changes {
-		verdict, isDecided := c.detector.EvaluateAccusation(c.now(), c.machine.Map(), change)
+		decided, isDecided := c.detector.EvaluateAccusation(c.now(), c.machine.Map(), change)
 		switch {
 		case !isDecided:
 			w.coverage[proposalsDeferred]++
 			continue
-		case verdict.Primary != change.Primary:
+		case decided.Primary != change.Primary:
 			w.coverage[accusationsReversed]++
 		}
-		reviewed = append(reviewed, verdict)
+		reviewed = append(reviewed, decided)
 	}
 
 	if len(reviewed) > 0 {

@@ -54,8 +54,8 @@ func (p *process) register() {
 func (c *coordinator) handleRegistration(p *process, r state.RegisterNode) {
 	frozen := c.machine.FrozenMap()
 	m := frozen.WithReported(c.machine.Map(), &r.Node)
-	verdict, silent := c.detector.EvaluateClaim(c.now(), m, &r.Node, c.hasConnectionTo(&r.Node))
-	switch verdict {
+	claim, silent := c.detector.EvaluateClaim(c.now(), m, &r.Node, c.hasConnectionTo(&r.Node))
+	switch claim {
 	case liveness.ClaimPending: // the process will ask again
 	case liveness.ClaimRejected:
 		c.w.coverage[clonesRejected]++

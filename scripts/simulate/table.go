@@ -61,13 +61,13 @@ var nodeRules = []rule{
 		"	if sequence > r.committed {\n", "	if false {\n"}}},
 	{"W5 the primary responds to an unlogged write without a lease", violation.StaleRead, []edit{{replicaDir + "commit.go",
 		"	if !r.hasLease() {\n		r.leaseWaiters = append(r.leaseWaiters, w)\n		return\n	}\n" +
-			"	r.respondLeased(*w.verdict)", "	r.respond(*w.verdict)"}}},
+			"	r.respondLeased(*w.unlogged)", "	r.respond(*w.unlogged)"}}},
 	{"W5 a primary responds to unlogged writes from before another primary", violation.StaleRead | violation.FalseRejection, []edit{
 		{replicaDir + "adopt.go", "	r.rejectUnlogged()\n	r.follower = follower{}\n", "	r.follower = follower{}\n"},
 		{
 			replicaDir + "adopt.go",
 			"		r.respond(Response{Tag: w.tag, Outcome: Unknown})\n",
-			"		if w.verdict != nil {\n			r.leaseWaiters = append(r.leaseWaiters, w)\n" +
+			"		if w.unlogged != nil {\n			r.leaseWaiters = append(r.leaseWaiters, w)\n" +
 				"			continue\n		}\n		r.respond(Response{Tag: w.tag, Outcome: Unknown})\n",
 		},
 		{replicaDir + "replica.go", "removals: r.removals}", "removals: r.removals, leaseWaiters: r.leaseWaiters}"},

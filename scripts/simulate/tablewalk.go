@@ -107,7 +107,7 @@ var transactionWalkRules = []rule{
 		"record != nil {", "record != nil && record.Sequence <= r.committed {"}}},
 	{"X5 Resolve returns the branch before the commit", violation.TornTransaction, []edit{{replicaDir + "two_phase.go",
 		"(op, record.Sequence,", "(op, noSequence,"}}},
-	{"X5 Resolve gets its verdict before the named epoch", violation.TornTransaction, []edit{{replicaDir + "admission.go",
+	{"X5 Resolve gets its response before the named epoch", violation.TornTransaction, []edit{{replicaDir + "admission.go",
 		" && r.conf.Epoch >= op.Part.Step.HomeEpoch", ""}}},
 	{"X5 a late Decide commits after a Resolve", violation.TornTransaction, []edit{{replicaDir + "two_phase.go",
 		"if r.conf.Epoch == step.HomeEpoch {", "if false {"}}},

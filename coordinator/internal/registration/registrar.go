@@ -213,9 +213,9 @@ func (r *Registrar) checkPreviousIncarnation(
 	m := frozen.WithReported(r.State.Map(), node)
 	previous, found := m.Node(node.ID)
 	connected := found && r.Connections.IsConnected(previous)
-	verdict, silent := r.Detector.EvaluateClaim(m, node, connected)
+	claim, silent := r.Detector.EvaluateClaim(m, node, connected)
 
-	switch verdict {
+	switch claim {
 	case liveness.ClaimPending:
 		text := fmt.Sprintf("waiting until its incarnation %v at %s is silent; it may still be running",
 			previous.Incarnation(), previous.Address())

@@ -163,7 +163,7 @@ func (r *router) send(q *route, d routing.Decision) {
 	attempt := q.Attempts()
 	before := to.set.committed
 	op.Tag = func(a replica.Response) {
-		to.checkVerdict(&op, &a, before)
+		to.checkStepResponse(&op, &a, before)
 		w.later(operationEvent, func() { r.receive(q, attempt, a) })
 	}
 

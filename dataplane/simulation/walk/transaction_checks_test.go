@@ -31,8 +31,8 @@ func (w *walk) checkResult(c *call, d routing.Decision) {
 	}
 }
 
-// checkStep checks an entry before it joins the committed log. Like checkVerdict, it notices a broken rule even if no
-// second race lets a client see the effect.
+// checkStep checks an entry before it joins the committed log. Like checkStepResponse, it notices a broken rule even if
+// no second race lets a client see the effect.
 func (s *replicaSet) checkStep(e *entry.Entry) error {
 	step := e.Step()
 	switch e.Kind {
@@ -66,8 +66,8 @@ func (s *replicaSet) checkStep(e *entry.Entry) error {
 	return nil
 }
 
-// checkVerdict checks a primary's response to a driver. before was the committed log when the driver sent the attempt.
-func (m *member) checkVerdict(op *replica.Operation, a *replica.Response, before []*entry.Entry) {
+// checkStepResponse checks a primary's response to a driver. before was the committed log when the driver sent the attempt.
+func (m *member) checkStepResponse(op *replica.Operation, a *replica.Response, before []*entry.Entry) {
 	if op.Part == nil {
 		return
 	}

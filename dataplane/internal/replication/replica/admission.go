@@ -138,7 +138,7 @@ func (r *replica) admit(op *Operation) admission {
 		locks.hasFreed = true
 	}
 
-	// 4. The evaluation shows whether the operation needs an entry. If not, its response is a verdict (W5).
+	// 4. The evaluation shows whether the operation needs an entry. If not, it gets an unlogged response (W5).
 	var ef effect
 	switch err := r.evaluate(op, &ef); {
 	case errors.Is(err, errExpiryStalled):

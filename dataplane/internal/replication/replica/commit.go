@@ -19,7 +19,7 @@ import (
 //     a later takeover could prefer another log, and replace them (T3).
 //   - The epoch must be on disk, or a crash could return this replica to an earlier one (W4).
 //
-// An operation that has logged an entry, or whose verdict relies on one, gets its result only after that entry is
+// An operation that has logged an entry, or whose response relies on one, gets its result only after that entry is
 // committed and applied (W3, W5). Until then it is a waiter. Each waiter is removed when it gets its response, so no
 // operation gets two.
 
@@ -175,11 +175,11 @@ type waiter struct {
 	sequence uint64
 	tag      any
 	deadline Time
-	verdict  *Response // the response if nothing was logged (W5), or nil if the operation logged the entry at sequence
+	unlogged *Response // the response if nothing was logged (W5), or nil if the operation logged the entry at sequence
 }
 
 // hasLoggedEntry reports whether the operation waits for its own entry, rather than for one that it has only read.
-func (w *waiter) hasLoggedEntry() bool { return w.verdict == nil }
+func (w *waiter) hasLoggedEntry() bool { return w.unlogged == nil }
 
 func waiterFor(op *Operation, sequence uint64) waiter {
 	return waiter{sequence: sequence, tag: op.Tag, deadline: op.Deadline}
@@ -230,24 +230,24 @@ func (r *replica) respondCommitted(tag any, result entry.Result) {
 }
 
 // Some operations log nothing: a write whose condition fails, a delete or touch of an absent key, a
-// read of an expired value. Their response, the verdict, is a read at the moment when the operation was
-// evaluated. Later entries of the key do not change the verdict (W5).
+// read of an expired value. Such an unlogged response is a read at the moment when the operation was
+// evaluated. Later entries of the key do not change the response (W5).
 //
-// A verdict is given when two things hold:
+// An unlogged response is given when two things hold:
 //
-//   - The entries that the verdict relies on are committed, by this primary, in the same epoch.
+//   - The entries that the response relies on are committed, by this primary, in the same epoch.
 //   - The lease holds after that commit. This proves that no other primary has served, and that every write that was
 //     acknowledged before the operation arrived was in this log at the evaluation.
 //
-// A higher epoch voids a verdict, even if the primary stays the same. A response names its epoch,
-// and so proves that no attempt in an earlier epoch was logged (Q4). An older verdict is no such proof:
-// another attempt may have been logged after the verdict.
+// A higher epoch voids an unlogged response, even if the primary stays the same. A response names its epoch,
+// and so proves that no attempt in an earlier epoch was logged (Q4). An older evaluation is no such proof:
+// another attempt may have been logged after it.
 
-// respondUnlogged gives a verdict once the log is committed up to sequence, which is the newest entry
-// that the verdict relies on.
-func (r *replica) respondUnlogged(op *Operation, sequence uint64, verdict Response) {
+// respondUnlogged responds once the log is committed up to sequence, which is the newest entry
+// that the response relies on.
+func (r *replica) respondUnlogged(op *Operation, sequence uint64, response Response) {
 	w := waiterFor(op, sequence)
-	w.verdict = &verdict
+	w.unlogged = &response
 	if sequence > r.committed {
 		r.waiters.add(w)
 		return
@@ -255,18 +255,18 @@ func (r *replica) respondUnlogged(op *Operation, sequence uint64, verdict Respon
 	r.respondUnderLease(w)
 }
 
-// respondUnderLease gives a verdict now, or when the primary has a lease.
+// respondUnderLease gives an unlogged response now, or when the primary has a lease.
 func (r *replica) respondUnderLease(w waiter) {
-	invariant.Assert(w.sequence <= r.committed, "a verdict or a vote relies only on committed entries (W5, X1)", r)
+	invariant.Assert(w.sequence <= r.committed, "an unlogged response or a vote relies only on committed entries (W5, X1)", r)
 
 	if !r.hasLease() {
 		r.leaseWaiters = append(r.leaseWaiters, w)
 		return
 	}
-	r.respondLeased(*w.verdict)
+	r.respondLeased(*w.unlogged)
 }
 
-// retryLeaseWaiters gives the verdicts that waited for the lease.
+// retryLeaseWaiters gives the responses that waited for the lease.
 func (r *replica) retryLeaseWaiters() {
 	waiting := r.leaseWaiters
 	r.leaseWaiters = nil
@@ -275,7 +275,7 @@ func (r *replica) retryLeaseWaiters() {
 	}
 }
 
-// rejectUnlogged rejects all operations whose verdicts wait. Nothing was logged for these operations,
+// rejectUnlogged rejects all operations whose unlogged responses wait. Nothing was logged for these operations,
 // so their senders may retry.
 func (r *replica) rejectUnlogged() {
 	rejectIfUnlogged := func(w waiter) (isRejected bool) {

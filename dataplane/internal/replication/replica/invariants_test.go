@@ -59,7 +59,7 @@ func TestAssertionsStopForbiddenSteps(t *testing.T) {
 		{"held primary", "n1", func(r *replica) { r.hold.id = 1 }, commit},
 		{"every in-sync replica", "n1", func(r *replica) { r.progress[1].match-- }, commit},
 		{"replicas of the change in flight", "n1", addLaggingLearner, commit},
-		{"verdict", "n1", nil, func(r *replica) { r.respondUnderLease(waiter{sequence: last + 1}) }},
+		{"unlogged response", "n1", nil, func(r *replica) { r.respondUnderLease(waiter{sequence: last + 1}) }},
 
 		{"no gaps", "n2", nil, appendAt(last+2, 1)},
 		{"epochs of a log", "n2", nil, appendAt(last+1, 0)},

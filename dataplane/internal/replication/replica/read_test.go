@@ -153,7 +153,7 @@ func TestUnloggedResponseWaitsForItsEntry(t *testing.T) { // W5
 
 	c.deliverHeld(func(d delivery) bool { return d.env.Message.Last.Sequence == 2 })
 	c.want("put", Done)
-	// The verdict is the one at the time of the proposal, although a delete of the key follows.
+	// The response is the one at the time of the proposal, although a delete of the key follows.
 	if a := c.want("create", PreconditionFailed); a.Result.Sequence != 2 {
 		t.Errorf("failed condition: got sequence %d, want 2", a.Result.Sequence)
 	}
@@ -297,7 +297,7 @@ func TestReusedIdempotencyKeyIsRejectedUnderLease(t *testing.T) { // Q2, W5
 	c.want("leaseless", KeyReused)
 }
 
-// A fenced replica gives no verdicts, and still responds to every operation.
+// A fenced replica gives no unlogged responses, and still responds to every operation.
 func TestFencedReplicaGivesNoUnloggedResponse(t *testing.T) { // W5
 	t.Parallel()
 	c := clusterWithoutLease(t)

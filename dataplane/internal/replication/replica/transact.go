@@ -16,10 +16,9 @@ import (
 // Its expired values are deleted first, so that all keys are evaluated at the same time of the partition's clock.
 //
 // The entry stores the result, so a retry returns the same one. A transaction without writes may have read uncommitted
-// entries. Its response, called a verdict, waits for the newest of them, or it could report a value that a failover
-// loses (W5).
+// entries. Its unlogged response waits for the newest of them, or it could report a value that a failover loses (W5).
 
-// evaluateTransaction finds the effect of a Transact. If the chosen branch writes nothing, the response is a verdict.
+// evaluateTransaction finds the effect of a Transact. If the chosen branch writes nothing, the response is unlogged.
 func (r *replica) evaluateTransaction(op *Operation, ef *effect) error {
 	ev := newEvaluation(&r.newest, r.loggedNow())
 	branch, err := ev.choose(op.Transaction)
@@ -39,19 +38,19 @@ func (r *replica) evaluateTransaction(op *Operation, ef *effect) error {
 		return r.newest.copyTouched(ef.writes)
 	}
 
-	verdict := Response{Tag: op.Tag, Outcome: Decided}
+	response := Response{Tag: op.Tag, Outcome: Decided}
 	switch size := ev.result.Size() + ev.valueBytes; {
 	case !op.hasRoomFor(ev.valueBytes):
-		verdict.OmittedSize = size
+		response.OmittedSize = size
 	case !r.group.cfg.reserve(op, Copies{Returned: size}):
 		return nil
 	default:
 		if err := ev.copyResult(op.Transaction, branch); err != nil {
 			return err
 		}
-		verdict.Value = ev.result.Encode()
+		response.Value = ev.result.Encode()
 	}
-	r.respondUnlogged(op, ev.newest, verdict)
+	r.respondUnlogged(op, ev.newest, response)
 	return nil
 }
 

@@ -210,7 +210,7 @@ func TestIncrementKeepsTTLAndFormat(t *testing.T) {
 	}
 }
 
-// A transaction is evaluated on uncommitted entries, and its verdict waits for them. A retried
+// A transaction is evaluated on uncommitted entries, and its response waits for them. A retried
 // transaction gets the first result.
 func TestTransactionOnUncommittedState(t *testing.T) {
 	t.Parallel()

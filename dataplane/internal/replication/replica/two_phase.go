@@ -11,7 +11,7 @@ import (
 )
 
 // One partition of a transaction, its home, decides whether it commits. The others, its participants, lock their keys
-// and vote. A verdict is a response that waits for the entries that it relies on, and for the lease (see commit.go).
+// and vote. An unlogged response waits for the entries that it relies on, and for the lease (see commit.go).
 // A participant's Prepare locks its keys until a Finish. The home's Decide remains as the commit record until a Forget.
 //
 // The commit of the home's Decide is the only event that commits a transaction across partitions (X4). A participant
@@ -87,8 +87,8 @@ func (r *replica) fillBallot(op *Operation) (*ballot, error) {
 	return b, nil
 }
 
-// respondVote gives a vote as a verdict. It waits until the log is committed up to sequence, because a failover could
-// lose what the vote relies on (W5).
+// respondVote gives a vote as an unlogged response. It waits until the log is committed up to sequence, because a
+// failover could lose what the vote relies on (W5).
 func (r *replica) respondVote(op *Operation, vote *transaction.Vote, sequence uint64) {
 	r.respondUnlogged(op, sequence, Response{
 		Tag:     op.Tag,

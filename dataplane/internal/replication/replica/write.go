@@ -15,7 +15,7 @@ import (
 
 // effect is what an evaluated operation is about to log.
 type effect struct {
-	needsEntry bool // if not, the operation has its verdict, or the host has taken it back
+	needsEntry bool // if not, the operation has its response, or the host has taken it back
 
 	// These fields describe the key of a write of one key, as the results of newestState.version do.
 	current entry.Version
@@ -30,7 +30,7 @@ type effect struct {
 
 var errExpiryStalled = errors.New("the deletion of an expired value would not commit soon")
 
-// evaluate stores an operation's effect in ef, or gives its verdict if there is nothing to log. It fails with
+// evaluate stores an operation's effect in ef, or responds if there is nothing to log. It fails with
 // errExpiryStalled, or with an error of storage.
 func (r *replica) evaluate(op *Operation, ef *effect) (err error) {
 	// Expired values are deleted first, so that the operation finds their keys absent.
@@ -56,11 +56,11 @@ func (r *replica) evaluate(op *Operation, ef *effect) (err error) {
 		return r.evaluatePart(op, ef)
 
 	case !op.Condition.holds(ef.current, ef.exists, r.lineage):
-		verdict := Response{Tag: op.Tag, Outcome: PreconditionFailed}
+		response := Response{Tag: op.Tag, Outcome: PreconditionFailed}
 		if ef.exists {
-			verdict.Result = entry.Result{Sequence: ef.current.Sequence, Existed: true}
+			response.Result = entry.Result{Sequence: ef.current.Sequence, Existed: true}
 		}
-		r.respondUnlogged(op, ef.current.Sequence, verdict)
+		r.respondUnlogged(op, ef.current.Sequence, response)
 	case op.Action == Touch && !ef.exists:
 		r.respondUnlogged(op, ef.current.Sequence, Response{Tag: op.Tag, Outcome: NotFound})
 	case op.Action == Delete && !ef.exists && op.Idempotency == nil: // an Idempotency-Key needs a logged result (Q2)

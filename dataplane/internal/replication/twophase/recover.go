@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 )
 
-// Recovery never chooses an outcome. It ends a lock only with the home's verdict, and removes a commit record only when
+// Recovery never chooses an outcome. It ends a lock only with the home's decision, and removes a commit record only when
 // every participant has finished. If the home does not respond, the lock stays: an abort after a timeout could drop the
 // writes of a committed transaction (X5, X8).
 //
@@ -57,7 +57,7 @@ func (d *Driver) resolve() {
 			} else {
 				d.then(d.forget)
 			}
-		default: // without a verdict, the locks stay until the next recovery
+		default: // without the home's decision, the locks stay until the next recovery
 		}
 	})
 }
