@@ -21,7 +21,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A node has two roles in backups. When its turn comes, it runs a job for the whole cluster: a scheduled backup, the
+// A node has two roles in backups. When it is assigned one, it runs a job for the whole cluster: a scheduled backup, the
 // change files of a continuous backup, or a standby's restore. These jobs see the cluster through backupSource. And
 // whichever node runs the job, this one contributes the data of its own replicas, through captureNode.
 

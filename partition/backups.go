@@ -128,7 +128,7 @@ func isS3URL(text string) bool {
 // Backups is the state of the backup schedule. Its times are in Unix milliseconds.
 type Backups struct {
 	Since int64      `json:"since"` // when the URL or the interval was last set, or the map was recovered
-	Turn  NodeID     `json:"turn"`  // the node that should take the next backup; see Map.BackupNode
+	Turn  NodeID     `json:"turn"`  // the node that is assigned the next backup; see Map.BackupNode
 	Last  LastBackup `json:"last,omitzero"`
 	// Failure explains why the last attempt, made by FailedNode, failed. Both are empty after a success.
 	Failure    string `json:"failure,omitempty"`
@@ -161,7 +161,7 @@ type BackupReport struct {
 func (r BackupReport) IsContinuous() bool { return r.Changes != nil || r.Window != nil }
 
 // BackupNode returns the node that takes the scheduled backups, or "". Starting at Backups.Turn and wrapping around,
-// it picks the first node that holds an in-sync replica. A failed node drops out of sync and thereby loses its turn.
+// it picks the first node that holds an in-sync replica. A failed node drops out of sync and thereby loses the job.
 func (m *Map) BackupNode() NodeID {
 	return m.firstInSyncNode(func(id NodeID) bool { return id >= m.Backups.Turn })
 }

@@ -24,7 +24,7 @@ func LongestSilence(interval time.Duration) time.Duration {
 // ContinuousBackup is the state of the continuous backup, for operators and alerts. What can be restored depends on
 // the repository alone. Times are in Unix milliseconds.
 type ContinuousBackup struct {
-	Turn   NodeID `json:"turn"`   // the node that should write the change files; see Map.ChangesNode
+	Turn   NodeID `json:"turn"`   // the node that is assigned to write the change files; see Map.ChangesNode
 	Chain  string `json:"chain"`  // the chain that is being written
 	Newest int64  `json:"newest"` // the time of the newest stored point
 	// WindowFrom begins the window that ends with Newest. It is zero while no base backup leads to that point.
@@ -60,7 +60,7 @@ func (s BackupSchedule) ChangesInterval() time.Duration {
 }
 
 // ChangesNode returns the node that writes the change files, or "". It is chosen like BackupNode, but has its own
-// turn, so that a brief failure to store changes does not cancel a base backup that has run for hours.
+// assignment, so that a brief failure to store changes does not cancel a base backup that has run for hours.
 func (m *Map) ChangesNode() NodeID {
 	return m.firstInSyncNode(func(id NodeID) bool { return id >= m.Backups.Continuous.Turn })
 }

@@ -15,7 +15,7 @@ type Standby struct {
 	// Revision rises with each report. A report names the revision that it replaces, so a late one has no effect.
 	Revision  uint64 `json:"revision"`
 	ReachedAt int64  `json:"reached_at"` // when Progress.Point last changed, in Unix milliseconds
-	Turn      NodeID `json:"turn"`       // the node that should apply the changes; see Map.StandbyNode
+	Turn      NodeID `json:"turn"`       // the node that is assigned to apply the changes; see Map.StandbyNode
 	// Failure explains why the last attempt, made by FailedNode, failed. Both are empty after a success.
 	Failure    string `json:"failure,omitempty"`
 	FailedNode NodeID `json:"failed_node,omitempty"`

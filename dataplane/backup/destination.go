@@ -63,7 +63,7 @@ func (d *destination) openRepository(ctx context.Context, schedule partition.Bac
 	return r, err
 }
 
-// loadKeys reads a key file. A read that hangs is a failure, so that the turn passes to another node.
+// loadKeys reads a key file. A read that hangs is a failure, so that the assignment passes to another node.
 func (d *destination) loadKeys(ctx context.Context, path string) (Keys, error) {
 	// Each path gets a new semaphore, so that a hanging read of the previous file does not block this one.
 	if d.keyReads == nil || path != d.keyFile {

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// turnInterval is how often a recorder looks at the map. It adds to the writes at risk during a takeover.
-	turnInterval = 500 * time.Millisecond
+	// assignmentInterval is how often a recorder looks at the map. It adds to the writes at risk during a takeover.
+	assignmentInterval = 500 * time.Millisecond
 	// changesReportInterval is the least time between two reports of the same kind, each of which changes the map.
 	changesReportInterval = 5 * time.Second
 	// resumeTimeout limits the search for the point at which a recording begins.
@@ -43,8 +43,8 @@ type RecorderNode interface {
 	SpareDiskBytes() int64
 }
 
-// Recorder writes the change files of a continuous backup. Every node runs one, and the map names the node whose turn
-// it is. The turn only saves work, because the files of two recorders overlap without contradicting each other.
+// Recorder writes the change files of a continuous backup. Every node runs one, and the map names the assigned
+// one. The assignment only saves work, because the files of two recorders overlap without contradicting each other.
 type Recorder struct {
 	destination
 	node     RecorderNode
@@ -69,8 +69,8 @@ type Recorder struct {
 // suspectedGap is a point that the cluster could not continue. Because a gap costs a base backup, a recorder accepts
 // it only if further attempts fail too, and no other node has stored a later point in the meantime.
 //
-// The suspicion outlasts the turn. Otherwise a node that fails every minute would keep restarting the wait for a spool,
-// and no node would ever store another point.
+// The suspicion outlasts the assignment. Otherwise a node that fails every minute would keep restarting the wait for a
+// spool, and no node would ever store another point.
 type suspectedGap struct {
 	after       Cursor
 	since       time.Time
@@ -94,7 +94,7 @@ func NewRecorder(
 	}
 }
 
-// Run records changes whenever it is this node's turn, until ctx is done.
+// Run records changes whenever this node is assigned, until ctx is done.
 func (r *Recorder) Run(ctx context.Context) {
 	var reporting sync.WaitGroup
 	defer reporting.Wait()
@@ -104,10 +104,10 @@ func (r *Recorder) Run(ctx context.Context) {
 		r.log.Warn("spool of an earlier process not removed; it keeps its disk space", slog.Any("err", err))
 	}
 
-	for wait.Sleep(ctx, turnInterval) {
+	for wait.Sleep(ctx, assignmentInterval) {
 		m := r.node.Map()
 		isFinished := isLastPoint(m, r.lastFence) && m.Backups.Continuous.Failure == ""
-		if !r.hasTurn(m) || isFinished {
+		if !r.isAssigned(m) || isFinished {
 			r.gap.isConfirmed = false
 			continue
 		}
@@ -131,7 +131,7 @@ func (r *Recorder) Flush(ctx context.Context) error {
 	requested := r.requestedFlushes.Add(1)
 	for r.storedFlushes.Load() < requested {
 		m := r.node.Map()
-		if !r.isRecording.Load() && (!r.hasTurn(m) || m.Closure.IsClosed) {
+		if !r.isRecording.Load() && (!r.isAssigned(m) || m.Closure.IsClosed) {
 			return nil
 		}
 		if !wait.Sleep(ctx, flushPoll) {
@@ -145,7 +145,7 @@ func storesChanges(m *partition.Map) bool {
 	return m != nil && m.Settings.Backup.IsContinuous() && !m.Restore.IsRunning()
 }
 
-func (r *Recorder) hasTurn(m *partition.Map) bool {
+func (r *Recorder) isAssigned(m *partition.Map) bool {
 	return storesChanges(m) && m.ChangesNode() == r.node.Self()
 }
 
@@ -275,7 +275,7 @@ func (r *Recorder) report(url string, changes partition.ChangesReport) {
 func (r *Recorder) sendReports(ctx context.Context) {
 	var sentAt time.Time
 	var sentChain string // empty after the report of a failure
-	for wait.Sleep(ctx, turnInterval) {
+	for wait.Sleep(ctx, assignmentInterval) {
 		report := r.unsent.Load()
 		if report == nil {
 			continue

@@ -284,28 +284,28 @@ func TestFullSpoolIsUploadedAndItsGapReported(t *testing.T) {
 	})
 }
 
-// The spool for which the recorders wait has died with its node. The turn moves whenever a node fails or returns.
+// The spool for which the recorders wait has died with its node. The assignment moves whenever a node fails or returns.
 func TestWaitForLostSpoolEndsWhileTheTurnMoves(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {
 		s.changeMap(func(m *partition.Map) { m.Backups.Continuous.Failure = "refused" })
 		s.position.Add(20)
-		passTurns := func(count int) {
+		reassign := func(count int) {
 			for range count {
 				s.changeMap(func(m *partition.Map) { m.Backups.Continuous.Turn = m.NextBackupNode(m.ChangesNode()) })
 				s.pass(spoolGrace / 4)
 			}
 		}
-		passTurns(3)
+		reassign(3)
 		s.expectLoggedGaps(0)
 
 		// No spool can be uploaded during another outage, so that time does not count.
 		s.rejectedVerbs.Store("put")
 		s.pass(spoolGrace)
 		s.rejectedVerbs.Store("")
-		passTurns(3)
+		reassign(3)
 		s.expectLoggedGaps(0)
 
-		passTurns(4)
+		reassign(4)
 		s.expectLoggedGaps(1)
 	})
 }
@@ -467,7 +467,7 @@ func TestReaderHoldsChangeFiles(t *testing.T) {
 
 // The other nodes have restarted since the last point, so only the recorder has the entries that follow it.
 func TestRecorderStoresAPointBeforeItsTurnEnds(t *testing.T) {
-	for name, endTurn := range map[string]func(*site){
+	for name, endAssignment := range map[string]func(*site){
 		"it stops": func(s *site) {
 			noError(s.t, s.nodes[0].recorder.Flush(s.t.Context()))
 			s.nodes[0].staleMap.Store(&partition.Map{})
@@ -486,7 +486,7 @@ func TestRecorderStoresAPointBeforeItsTurnEnds(t *testing.T) {
 				s.forgotten.Store(s.position.Load())
 				noError(t, s.nodes[1].recorder.Flush(t.Context())) // it is not this node's task
 
-				endTurn(s)
+				endAssignment(s)
 				s.changeMap(func(m *partition.Map) {
 					m.Backups.Continuous.Turn = "n2"
 					m.Backups.Turn = "n2"
@@ -533,7 +533,7 @@ func TestNoPointFollowsASwitch(t *testing.T) {
 		s.pass(time.Hour)
 		expectNothingLater("an hour")
 		s.changeMap(func(m *partition.Map) { m.Backups.Continuous.Turn = "n2" })
-		expectNothingLater("another node's turn")
+		expectNothingLater("another node's assignment")
 
 		_, _, err = s.PlanRestore(t.Context(), last.Time.Add(time.Second), "")
 		if !errors.Is(err, ErrOutsideWindow) || !strings.Contains(err.Error(), "switch to cluster new") {

@@ -15,7 +15,7 @@ import (
 
 const (
 	// An upload fails after uploadTimeout, plus the time that its file takes at minUploadRate, in bytes per second.
-	// The limit is short so that a node that cannot reach the bucket passes the turn on while the histories still
+	// The limit is short so that a node that cannot reach the bucket passes the assignment on while the histories still
 	// contain the entries.
 	uploadTimeout = 10 * time.Second
 	minUploadRate = 256 << 10
@@ -75,7 +75,7 @@ func (r *recording) capture(ctx context.Context, start *Changes) error {
 // supervise stops the capture once it is superseded. It returns when the spool must be given up.
 func (r *recording) supervise(ctx context.Context, stopCapture context.CancelCauseFunc) error {
 	neededAt := time.Now()
-	for wait.Sleep(ctx, turnInterval) {
+	for wait.Sleep(ctx, assignmentInterval) {
 		r.spooledBytes.Set(float64(r.spool.bytes.Load()))
 		m := r.node.Map()
 		isNeeded := r.isNeeded(m)
@@ -105,12 +105,12 @@ func (r *recording) isNeeded(m *partition.Map) bool {
 		return false
 	}
 
-	// While the bucket is unreachable, the turn goes from node to node, but only this spool prevents a gap.
+	// While the bucket is unreachable, the assignment goes from node to node, but only this spool prevents a gap.
 	bridgesOutage := m.Backups.Continuous.Failure != "" && r.hasStored.Load() && !m.Restore.IsRunning()
 	current := m.Settings.Backup
 	isUnchanged := current.ChangesEvery == r.schedule.ChangesEvery &&
 		current.EncryptionKeyFile == r.schedule.EncryptionKeyFile
-	return bridgesOutage || (r.hasTurn(m) && isUnchanged)
+	return bridgesOutage || (r.isAssigned(m) && isUnchanged)
 }
 
 // uploadAll uploads the finished files in order, so that the chain in the bucket never has a hole.

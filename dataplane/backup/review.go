@@ -84,7 +84,7 @@ func (s *Scheduler) reviewIfDue(ctx context.Context, schedule partition.BackupSc
 		if ctx.Err() == nil && !errors.Is(err, errSuperseded) {
 			s.log.Warn("window of the continuous backup not checked; retrying in 1m", slog.Any("err", err))
 		}
-		// An attempt at a backup reports the failure, and so passes the turn to a node that can end the gap.
+		// An attempt at a backup reports the failure, and so passes the assignment to a node that can end the gap.
 		return state.WindowFrom == 0 && !errors.Is(err, errSuperseded)
 	}
 

@@ -39,8 +39,8 @@ type Node interface {
 	RecordBackup(ctx context.Context, r partition.BackupReport) bool
 }
 
-// Scheduler makes the backups of the map's schedule. Every node runs one, but the map names a single node whose turn
-// it is, and passes the turn to the next node after a failure. Run owns the mutable fields.
+// Scheduler makes the backups of the map's schedule. Every node runs one, but the map assigns the work to a single
+// node, and passes it to the next node after a failure. Run owns the mutable fields.
 type Scheduler struct {
 	destination
 	node     Node
@@ -106,7 +106,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 		j, isMine := s.currentJob()
 		switch {
 		case !isMine:
-			// Forget the last success, so that it is reported again if the turn returns: another node may have
+			// Forget the last success, so that it is reported again if the assignment returns: another node may have
 			// recorded a failure in the map by then.
 			s.done = job{}
 		case s.isDue(j):
@@ -170,9 +170,9 @@ func tryReport(ctx context.Context, node Node, r partition.BackupReport) bool {
 	return node.RecordBackup(ctx, r)
 }
 
-var errSuperseded = errors.New("the schedule has changed, or it is another node's turn")
+var errSuperseded = errors.New("the schedule has changed, or another node is assigned")
 
-// whileResponsible calls work, but gives up with errSuperseded if the schedule changes or the turn passes.
+// whileResponsible calls work, but gives up with errSuperseded if the schedule changes or the assignment passes.
 func (s *Scheduler) whileResponsible(
 	ctx context.Context, schedule partition.BackupSchedule, work func(context.Context) error,
 ) error {
@@ -182,7 +182,7 @@ func (s *Scheduler) whileResponsible(
 	defer stop(nil) // this runs first, and ends the goroutine that Wait waits for
 	watching.Go(func() {
 		for wait.Sleep(ctx, checkInterval) {
-			// Once the turn has passed, currentJob returns the zero job, whose schedule differs too.
+			// Once the assignment has passed, currentJob returns the zero job, whose schedule differs too.
 			if current, _ := s.currentJob(); current.BackupSchedule != schedule {
 				stop(errSuperseded)
 			}
@@ -264,8 +264,8 @@ func (s *Scheduler) isOfEarlierData(b *Manifest, clusterID string) bool {
 func (s *Scheduler) chooseSubstitute(
 	ctx context.Context, r Repository, clusterID string, taken *Manifest,
 ) (string, error) {
-	// Reuse the substitute from before a restart or a change of the turn, or each of them would add a backup. Names sort
-	// by time.
+	// Reuse the substitute from before a restart or a change of the assignment, or each of them would add a backup.
+	// Names sort by time.
 	if m := s.node.Map(); m != nil && m.Backups.Last.Name > taken.Name {
 		if last, err := r.Open(ctx, m.Backups.Last.Name); err == nil && !s.isOfEarlierData(last, clusterID) {
 			return last.Name, nil

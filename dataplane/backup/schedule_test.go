@@ -21,12 +21,12 @@ import (
 // fakeNode takes a minute for a capture.
 type fakeNode struct {
 	*fakeCluster
-	hasTurn  atomic.Bool
-	captures atomic.Int32 // captures counts the complete captures
-	reports  atomic.Int32
-	report   atomic.Value
-	ahead    time.Duration // how far the cluster time is ahead of the local clock
-	restored atomic.Bool   // a restore has filled the cluster, whose partitions then have another lineage
+	isAssigned atomic.Bool
+	captures   atomic.Int32 // captures counts the complete captures
+	reports    atomic.Int32
+	report     atomic.Value
+	ahead      time.Duration // how far the cluster time is ahead of the local clock
+	restored   atomic.Bool   // a restore has filled the cluster, whose partitions then have another lineage
 }
 
 func (n *fakeNode) Now() time.Time { return time.Now().Add(n.ahead) }
@@ -39,7 +39,7 @@ func (n *fakeNode) Map() *partition.Map {
 	if n.restored.Load() {
 		m.Restore = partition.Restore{ID: "restore", Phase: partition.RestoreComplete}
 	}
-	if n.hasTurn.Load() {
+	if n.isAssigned.Load() {
 		c := partition.Configuration{Lineage: n.lineage(), Replicas: []partition.Replica{{Node: n.Self()}}}
 		m.Partitions = slices.Repeat([]partition.Configuration{c}, len(n.sequences))
 	}
@@ -149,15 +149,15 @@ func TestScheduleMakesEachBackupOnce(t *testing.T) {
 			}
 		}
 
-		setTurn := func(n *fakeNode) { first.hasTurn.Store(n == first); second.hasTurn.Store(n == second) }
-		setTurn(first)
+		assign := func(n *fakeNode) { first.isAssigned.Store(n == first); second.isAssigned.Store(n == second) }
+		assign(first)
 		after(30*time.Second, 0)
-		setTurn(second) // during the backup
+		assign(second) // during the backup
 		after(10*time.Minute, 1, "00")
-		setTurn(first) // after the backup
+		assign(first) // after the backup
 		after(2*time.Hour, 3, "01", "02")
 
-		setTurn(second)
+		assign(second)
 		isFull.Store(true)
 		after(2*time.Hour, 3, "01", "02")
 		if !strings.Contains(second.lastReport().Failure, "no space") {
@@ -190,7 +190,7 @@ func TestScheduleFreesTheSpaceOfFailedBackups(t *testing.T) {
 		}
 
 		n := &fakeNode{fakeCluster: c}
-		n.hasTurn.Store(true)
+		n.isAssigned.Store(true)
 		s := newScheduler(b, n)
 		go s.Run(t.Context())
 		wait.Sleep(t.Context(), 10*time.Minute)
@@ -213,7 +213,7 @@ func TestScheduleReportsRemainsThatItCannotRemove(t *testing.T) {
 		}
 
 		n := &fakeNode{fakeCluster: c}
-		n.hasTurn.Store(true)
+		n.isAssigned.Store(true)
 		s := newScheduler(b, n)
 		go s.Run(t.Context())
 		wait.Sleep(t.Context(), 10*time.Minute)
@@ -253,7 +253,7 @@ func TestScheduleDoesNotCountBackupOfEarlierData(t *testing.T) {
 			inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, _ *fakeCluster) {
 				createScheduled(t, r, newFakeCluster(owner), scheduled)
 				n := &fakeNode{fakeCluster: newFakeCluster("shop")}
-				n.hasTurn.Store(true)
+				n.isAssigned.Store(true)
 
 				// The cluster's own backup counts until the restore, which is too brief for the scheduler to see it run.
 				n.restored.Store(owner != "shop")
@@ -270,10 +270,10 @@ func TestScheduleDoesNotCountBackupOfEarlierData(t *testing.T) {
 					t.Errorf("the reported backup: %v", err)
 				}
 
-				// The turn leaves the node and returns, as in a rolling restart.
-				n.hasTurn.Store(false)
+				// The assignment leaves the node and returns, as in a rolling restart.
+				n.isAssigned.Store(false)
 				wait.Sleep(t.Context(), time.Minute)
-				n.hasTurn.Store(true)
+				n.isAssigned.Store(true)
 				wait.Sleep(t.Context(), 5*time.Minute)
 				if got := n.captures.Load(); got != 1 {
 					t.Errorf("got %d backups in the interval, want 1", got)
@@ -326,7 +326,7 @@ func TestScheduleFollowsClusterTime(t *testing.T) {
 		b.Put(t.Context(), manifestPath(earlier.Name), data)
 
 		n := &fakeNode{fakeCluster: c, ahead: ahead}
-		n.hasTurn.Store(true)
+		n.isAssigned.Store(true)
 		go newScheduler(b, n).Run(t.Context())
 		wait.Sleep(t.Context(), 2*time.Minute)
 		if got := n.lastReport(); got.Made.Name != "2000-01-04T000000Z" || got.Failure != "" {

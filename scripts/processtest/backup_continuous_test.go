@@ -56,7 +56,7 @@ func TestContinuousBackupResumesByItself(t *testing.T) {
 	waitForExitCode(t, c.Nodes, 0, []string{"No point between"}, "status")
 
 	fillForBackup(t, c, backupKeys)
-	killAll(t, c.Nodes[0]) // the first node has the turn
+	killAll(t, c.Nodes[0]) // the first node has the assignment
 	awaitNewPoint(2)
 
 	marker := filepath.Join(dir, "backups", ".repository")

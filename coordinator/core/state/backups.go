@@ -6,15 +6,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The map records the last scheduled backup, and the node whose turn it is to make the next one. Alerts rely on this
+// The map records the last scheduled backup, and the node that is assigned to make the next one. Alerts rely on this
 // record, so it must never hide that backups have stopped. A report therefore counts only for the schedule's current
 // URL, and no backup is dated later than its log entry.
 //
-// Because a report may arrive late or twice, an older backup never replaces a newer one, and only the node whose turn
-// it is can pass the turn on.
+// Because a report may arrive late or twice, an older backup never replaces a newer one, and only the assigned node
+// can pass the assignment on.
 
-// RecordBackup records a node's attempt at a scheduled backup. A failure passes the turn to the next node, which may
-// have the mount or the credentials that this one lacks.
+// RecordBackup records a node's attempt at a scheduled backup. A failure passes the assignment to the next node, which
+// may have the mount or the credentials that this one lacks.
 type RecordBackup struct{ Report partition.BackupReport }
 
 func (t *txn) recordBackup(r partition.BackupReport) error {

@@ -7,7 +7,7 @@ import (
 )
 
 // Operators rely on the recorded window, so it must never span a gap. A new chain therefore ends the window at once,
-// and only a report about that same chain begins the next one. Only the node whose turn it is can change the record,
+// and only a report about that same chain begins the next one. Only the assigned node can change the record,
 // because a node that was paused may report on a chain that has long ended.
 
 // recordContinuousBackup records a report about the change files or about their window.
@@ -28,7 +28,7 @@ func (t *txn) recordContinuousBackup(r partition.BackupReport) {
 	}
 }
 
-// recordChanges records the report of the node whose turn it is. The report replaces even a newer point, because a
+// recordChanges records the report of the assigned node. The report replaces even a newer point, because a
 // point that a wrong clock has dated in the future must not hide that the backup has stopped.
 func (t *txn) recordChanges(c *partition.ContinuousBackup, node partition.NodeID, r *partition.ChangesReport) {
 	c.Failure = r.Failure

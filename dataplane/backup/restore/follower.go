@@ -20,7 +20,7 @@ const (
 	maxPollInterval  = 5 * time.Second
 	// gapCheckInterval is how often a standby without new files looks for a new chain.
 	gapCheckInterval = 10 * time.Second
-	// listTimeout limits the search for new files, so that a node whose mount hangs soon passes the turn on.
+	// listTimeout limits the search for new files, so that a node whose mount hangs soon passes the assignment on.
 	listTimeout = 30 * time.Second
 	// roundBytes is the size of the change files after which a round ends, so that its progress is recorded.
 	roundBytes = 16 << 20
@@ -29,8 +29,8 @@ const (
 // errGap means that the source could not continue its chain of change files.
 var errGap = errors.New("the continuous backup has a gap, and the standby waits for the next base backup")
 
-// follower is the state of one turn of a Standby. It works in rounds, each of which leads from one point to a later
-// one, and writes each key at most once.
+// follower is the state of one assignment of a Standby. It works in rounds, each of which leads from one point to a
+// later one, and writes each key at most once.
 type follower struct {
 	standby    *Standby
 	repository backup.Repository
@@ -46,7 +46,7 @@ type follower struct {
 
 	reader       *chainReader // the reader of the last round, or nil
 	gapCheckedAt time.Time
-	busyAt       time.Time // when the turn began, or a round last brought new entries
+	busyAt       time.Time // when the assignment began, or a round last brought new entries
 }
 
 // run takes steps until one fails.

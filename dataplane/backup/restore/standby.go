@@ -36,7 +36,7 @@ type Node interface {
 }
 
 // Standby applies the continuous backup of another cluster while its own cluster is a standby. Every node runs one,
-// but the map names a single node whose turn it is. All state that outlasts a turn is in the map.
+// but the map assigns the work to a single node. All state that outlasts an assignment is in the map.
 type Standby struct {
 	Node        Node
 	Open        backup.Opener
@@ -50,18 +50,18 @@ type Standby struct {
 	damagedBase damagedBase
 }
 
-// Run takes the node's turns until ctx is done, or until the node must not serve.
+// Run works on the node's assignments until ctx is done, or until the node must not serve.
 func (s *Standby) Run(ctx context.Context) {
 	for {
-		m := s.awaitMap(ctx, s.isOwnTurn)
+		m := s.awaitMap(ctx, s.isAssigned)
 		if m == nil {
 			return
 		}
-		s.takeTurn(ctx, m.Standby.Source)
+		s.runAssignment(ctx, m.Standby.Source)
 	}
 }
 
-func (s *Standby) isOwnTurn(m *partition.Map) bool {
+func (s *Standby) isAssigned(m *partition.Map) bool {
 	return m.IsStandby() && m.StandbyNode() == s.Node.Self()
 }
 
@@ -79,30 +79,30 @@ func (s *Standby) awaitMap(ctx context.Context, isWanted func(*partition.Map) bo
 	return nil
 }
 
-// takeTurn follows a source until the turn passes or the work fails.
-func (s *Standby) takeTurn(ctx context.Context, source partition.StandbySource) {
-	turn, endTurn := context.WithCancel(ctx)
+// runAssignment follows a source until the assignment passes or the work fails.
+func (s *Standby) runAssignment(ctx context.Context, source partition.StandbySource) {
+	assignment, endAssignment := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	defer endTurn() // this runs first, and ends the goroutine that Wait waits for
+	defer endAssignment() // this runs first, and ends the goroutine that Wait waits for
 	watching.Go(func() {
-		s.awaitMap(turn, func(m *partition.Map) bool { return !s.isOwnTurn(m) || m.Standby.Source != source })
-		endTurn()
+		s.awaitMap(assignment, func(m *partition.Map) bool { return !s.isAssigned(m) || m.Standby.Source != source })
+		endAssignment()
 	})
 
-	s.pauseBeforeRetry(turn)
-	repository, err := s.Open(turn, source.URL, source.EncryptionKeyFile)
+	s.pauseBeforeRetry(assignment)
+	repository, err := s.Open(assignment, source.URL, source.EncryptionKeyFile)
 	if err == nil {
 		f := follower{standby: s, repository: repository, sourceID: source.ClusterID, busyAt: time.Now()}
-		err = f.run(turn)
+		err = f.run(assignment)
 	}
-	if turn.Err() == nil {
+	if assignment.Err() == nil {
 		s.reportFailure(ctx, err)
 	}
 }
 
-// pauseBeforeRetry delays the turn of a node whose last attempt has failed. The node keeps the turn meanwhile, so the
-// rate of attempts does not grow with the number of nodes. A promotion shortens the pause.
+// pauseBeforeRetry delays the work of a node whose last attempt has failed. The node keeps the assignment meanwhile, so
+// the rate of attempts does not grow with the number of nodes. A promotion shortens the pause.
 func (s *Standby) pauseBeforeRetry(ctx context.Context) {
 	// Another node has succeeded since then if the map shows no failure. But this node's report may also have been lost.
 	m := s.Node.Map()
@@ -117,7 +117,7 @@ func (s *Standby) pauseBeforeRetry(ctx context.Context) {
 	wait.Sleep(ctx, failurePause-time.Since(s.failedAt))
 }
 
-// reportFailure shows a failure to the operator, and passes the turn to the next node.
+// reportFailure shows a failure to the operator, and passes the assignment to the next node.
 func (s *Standby) reportFailure(ctx context.Context, failure error) {
 	m := s.Node.Map()
 	if m == nil {
@@ -132,7 +132,7 @@ func (s *Standby) reportFailure(ctx context.Context, failure error) {
 	}
 	text = strings.ToValidUTF8(text[:min(len(text), partition.MaxBackupText)], "")
 
-	// If the report is lost, this node keeps the turn and tries again.
+	// If the report is lost, this node keeps the assignment and tries again.
 	_ = s.report(ctx, partition.StandbyReport{Revision: m.Standby.Revision, Failure: text})
 }
 

@@ -250,7 +250,7 @@ func machineScript() []state.Command {
 	return script
 }
 
-// continuousBackupScript passes the turn of a continuous backup on, and then begins and ends two gaps.
+// continuousBackupScript passes the assignment of a continuous backup on, and then begins and ends two gaps.
 func continuousBackupScript() []state.Command {
 	schedule := &partition.BackupSchedule{URL: "/backups", Every: 3600, ChangesEvery: 10}
 	script := append(dataNodeScript(), state.ChangeSettings{Change: partition.SettingsChange{Backup: schedule}})
