@@ -48,7 +48,8 @@ func TestOnlyUnappliedOperationsAreRetried(t *testing.T) {
 					if key := r.Header.Get("Idempotency-Key"); key != "" {
 						t.Errorf("request %d: got Idempotency-Key %q, want none", n, key)
 					}
-					sent, unapplied := strings.Count(string(body), `"op"`), strings.Count(test.responses[0], "503")
+					sent := strings.Count(string(body), `"op"`)
+					unapplied := strings.Count(test.responses[0], "503")
 					if n == 2 && sent != unapplied {
 						t.Errorf("retry: got %d operations in %s, want %d", sent, body, unapplied)
 					}

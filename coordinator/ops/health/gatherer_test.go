@@ -305,7 +305,9 @@ func TestNodeKeepsEventsWithoutCoordinators(t *testing.T) {
 		if got.LastEvent != 2100 {
 			t.Errorf("got %d as the last event, want 2100", got.LastEvent)
 		}
-		if newest, oldest := got.Events[0].ID, got.Events[n-1].ID; newest != 2100 || oldest != 101 {
+		newest := got.Events[0].ID
+		oldest := got.Events[n-1].ID
+		if newest != 2100 || oldest != 101 {
 			t.Errorf("got the events %d down to %d, want 2100 down to 101", newest, oldest)
 		}
 

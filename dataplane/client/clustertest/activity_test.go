@@ -102,10 +102,12 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 		for _, addr := range servers {
 			load := getJSON[status.Load](t, addr, "/v1/load")
 			hot := getJSON[status.HotKeys](t, addr, "/v1/hot-keys")
-			if keys, size := *load.Keys[home], *load.Bytes[home]; keys != 1 || size != 4 {
+			keys := *load.Keys[home]
+			if size := *load.Bytes[home]; keys != 1 || size != 4 {
 				t.Errorf("%s: got %d keys of %d bytes in %v, want 1 of 4 bytes", addr, keys, size, home)
 			}
-			if keys, rate := *load.Keys[1-home], load.Requests[1-home]; keys != 0 || rate != 0 {
+			keys = *load.Keys[1-home]
+			if rate := load.Requests[1-home]; keys != 0 || rate != 0 {
 				t.Errorf("%s: got %d keys and %v requests a second in %v, want none", addr, keys, rate, 1-home)
 			}
 

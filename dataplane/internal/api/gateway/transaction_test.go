@@ -67,7 +67,9 @@ func TestTransactionOperation(t *testing.T) {
 			t.Errorf("second check: got sequence %d, want 17", sequence)
 		}
 
-		put, increment, touch := tx.Then[0], tx.Then[1], tx.Then[2]
+		put := tx.Then[0]
+		increment := tx.Then[1]
+		touch := tx.Then[2]
 		if put.TTL != time.Minute || put.KeepTTL {
 			t.Errorf("put: got TTL %v and KeepTTL %t, want 1m and false", put.TTL, put.KeepTTL)
 		}

@@ -83,7 +83,9 @@ func TestTransactionChangesKeysTogether(t *testing.T) {
 	if len(r.Operations) != 3 {
 		t.Fatalf("got %d results of operations, want 3", len(r.Operations))
 	}
-	if put, del := r.Operations[0], r.Operations[2]; put.Existed || del.Existed {
+	put := r.Operations[0]
+	del := r.Operations[2]
+	if put.Existed || del.Existed {
 		t.Errorf("got Existed %t for key a and %t for key c, want both absent", put.Existed, del.Existed)
 	}
 

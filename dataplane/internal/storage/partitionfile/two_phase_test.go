@@ -37,7 +37,8 @@ func TestLocksMatchPositionDuringFlush(t *testing.T) {
 		b.Meta.Applied = b.Entries[2].Position
 
 		_, err := f.Write(&b, 1)
-		if m, want := f.Meta(), attempt.lock == 1; m.IsUnfinished() != want {
+		want := attempt.lock == 1
+		if m := f.Meta(); m.IsUnfinished() != want {
 			t.Fatalf("got the meta record %+v and error %v, want an unfinished flush: %t", m, err, want)
 		}
 		u, err := f.Transactions()
