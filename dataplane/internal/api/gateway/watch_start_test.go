@@ -99,6 +99,8 @@ func TestStalledClientDoesNotDelayStartsOfOthers(t *testing.T) {
 		disconnect()
 		all.Wait()
 		advance(2 * maxStartTime)
+		q.mu.Lock()
+		defer q.mu.Unlock()
 		if len(q.clients) > 0 {
 			t.Errorf("the queue remembers %d clients after all have left, want none", len(q.clients))
 		}
