@@ -41,7 +41,12 @@ func TestSentCallEndsWithErrBroken(t *testing.T) {
 		ended := make(chan error, 1)
 		p.link.Call([]byte("x"), time.Hour, func(_ []byte, err error) { ended <- err })
 		release()
-		<-seen
+		select {
+		case <-seen:
+		case err := <-ended:
+			t.Fatalf("the call has ended with %v before the peer has seen it", err)
+		}
+
 		_ = p.serverSide.lastConn().Close()
 		if err := <-ended; !errors.Is(err, ErrBroken) {
 			t.Fatalf("got %v for a call that the peer has seen, want ErrBroken", err)
