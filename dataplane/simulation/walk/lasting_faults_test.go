@@ -13,7 +13,9 @@ import (
 // once after clean stops (T4), and after a wait otherwise (T5). Then the third returns.
 func (s *replicaSet) checkLostMachine() {
 	w := s.w
-	w.await(violation.Unavailable, "the partition does not stay fully replicated", w.nodes, func() bool { return s.isFullyReplicated() && s.serves() })
+	w.await(violation.Unavailable, "the partition does not stay fully replicated", w.nodes, func() bool {
+		return s.isFullyReplicated() && s.serves()
+	})
 	w.advance()
 	isClean := w.IntN(3) == 0
 	s.stopInTurn(isClean)
@@ -132,5 +134,7 @@ func (w *walk) checkLostLink() {
 	w.await(violation.LeftoverLock, "a lock or a commit record remains beside a cut link", w.nodes, func() bool {
 		return !slices.ContainsFunc(w.sets, func(s *replicaSet) bool { return len(s.unfinished) > 0 })
 	})
-	w.await(violation.Unavailable, "the third node does not commit beside a cut link", w.nodes, func() bool { return w.commitsAt(w.nodes[order[2]]) })
+	w.await(violation.Unavailable, "the third node does not commit beside a cut link", w.nodes, func() bool {
+		return w.commitsAt(w.nodes[order[2]])
+	})
 }
