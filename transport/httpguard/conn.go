@@ -23,7 +23,7 @@ type limitedConn struct {
 	isProxy     bool          // the client is a trusted proxy
 	isOverLimit bool          // the connection is beyond the limit, and has no slot
 	hasData     bool          // the client has sent something; only the reading goroutine uses this field
-	quantumLeft int           // the bytes that it may still read in its current turn; likewise
+	quantumLeft int           // the bytes left in the current turn; only the reading goroutine uses this field
 	isStale     atomic.Bool   // the process was paused while the connection was open
 	acceptedAt  time.Duration // by ConnLimiter.clock
 	clientClock ClientClock

@@ -36,9 +36,9 @@ type signedTokens struct {
 	workers chan struct{}
 	// jobs is unbuffered, so its senders form the queue, and each can leave it.
 	jobs chan func()
-	// suspects queues the addresses that have sent many invalid tokens, so that together they have one place in the queue.
+	// suspects makes the addresses that have sent many invalid tokens share one place among the senders of jobs.
 	suspects *semaphore.Weighted
-	// queued limits the length of that queue, because every waiting token occupies a connection.
+	// queued limits the tokens that wait for that place, because every waiting token occupies a connection.
 	queued *semaphore.Weighted
 }
 
