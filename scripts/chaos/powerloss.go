@@ -98,6 +98,9 @@ func (t *powerLossTest) run(ctx context.Context) (err error) {
 	return fmt.Errorf("%w: %w", errViolation, err) // a cluster must also start and recover after a power loss
 }
 
+// writesPerLoss is the number of acknowledged writes that a run needs for each of its power losses.
+const writesPerLoss = 100
+
 // checkEnough returns an error if the power losses prove nothing.
 func (p *powerLosses) checkEnough(acknowledged int) error {
 	switch {
@@ -105,8 +108,13 @@ func (p *powerLosses) checkEnough(acknowledged int) error {
 		return inconclusive("no coordinator lost a byte")
 	case p.nodes.Bytes == 0:
 		return inconclusive("no node lost a byte")
-	case acknowledged < 100*p.count:
-		return inconclusive("%d acknowledged writes, want at least %d", acknowledged, 100*p.count)
+	}
+	return p.checkEnoughWrites(acknowledged)
+}
+
+func (p *powerLosses) checkEnoughWrites(acknowledged int) error {
+	if want := writesPerLoss * p.count; acknowledged < want {
+		return inconclusive("%d acknowledged writes, want at least %d", acknowledged, want)
 	}
 	return nil
 }
@@ -153,8 +161,20 @@ func (t *powerLossTest) cutPowerUnderLoad(ctx context.Context) error {
 		err = t.waitForRecovery()
 		t.sleepBetween(ctx, 100*time.Millisecond, 500*time.Millisecond)
 	}
+	if err == nil {
+		t.awaitEnoughWrites(ctx)
+	}
 	stop()
 	return errors.Join(err, load.Wait())
+}
+
+// awaitEnoughWrites lets the clients make up for a slow machine, and for losses in quick succession, between which
+// nothing is acknowledged. More rounds could not do that, because each of them raises the required number.
+func (t *powerLossTest) awaitEnoughWrites(ctx context.Context) {
+	// The end of the run reports a lack of writes, after the checks that may explain it.
+	_ = await(ctx, t.cluster, "enough writes are acknowledged", func(context.Context) error {
+		return t.power.checkEnoughWrites(countAcknowledged(t.history.Operations()))
+	})
 }
 
 // sendAdminCommands gives the coordinators something to write: it changes the throttle, and
