@@ -1,6 +1,8 @@
 package simulation
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -55,6 +57,7 @@ func (c *coordinator) apply() {
 	if c.applied-c.snapshotIndex >= c.snapshotInterval {
 		c.snapshot = c.machine.Snapshot()
 		c.snapshotIndex = c.applied
+		c.checkSnapshotResults()
 	}
 	if c.machine.Map() != before {
 		c.publishMap()
@@ -69,6 +72,23 @@ func (c *coordinator) checkMachine(e *logEntry) {
 	if s != e.mapStamp || c.machine.LastEvent() != e.lastEvent || hashDiffers {
 		c.w.fail(violation.Coordinators, "%s has a different state than the other coordinators after entry %d: map %v, want %v",
 			c.name(), c.applied, s, e.mapStamp)
+	}
+}
+
+// checkSnapshotResults checks that a new snapshot contains the results of admin commands. The hashes cannot show that,
+// because they are computed from snapshots too, and a retry rarely reaches a leader that has just restored one.
+func (c *coordinator) checkSnapshotResults() {
+	restored, err := state.Restore(c.snapshot)
+	if err != nil {
+		c.w.fail(violation.Coordinators, "restore a snapshot of %s: %v", c.name(), err)
+		return
+	}
+
+	for _, id := range slices.Sorted(maps.Keys(c.w.admin.commands)) {
+		want, _ := c.machine.Operation(id)
+		if got, _ := restored.Operation(id); got != want {
+			c.w.fail(violation.AdminCommand, "the snapshot of %s has the result %+v for %s, want %+v", c.name(), got, id, want)
+		}
 	}
 }
 
