@@ -10,6 +10,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
 )
@@ -91,12 +92,17 @@ func (c *redisClient) send(_ context.Context, stalls bool) (outcome string, _ er
 		return outcomeStalled, c.stall()
 	}
 
-	go c.Write(c.pipeline) //nolint:errcheck // a read reports a broken connection
+	var isSent atomic.Bool
+	go func() {
+		_, err := c.Write(c.pipeline) // a read reports a broken connection
+		isSent.Store(err == nil)
+	}()
+
 	in := bufio.NewReaderSize(c.Conn, 16<<10)
 	for range c.replies {
 		code, err := skipReply(in)
 		if err != nil {
-			return "", err
+			return "", fmt.Errorf("%w; the upload was complete: %t", err, isSent.Load())
 		}
 		outcome = cmp.Or(outcome, code)
 	}

@@ -360,7 +360,7 @@ func filterClientList(conns []*conn, options [][]byte) ([]*conn, error) {
 
 	case len(options) == 2 && is(options[0], "type"):
 		types := []string{"normal", "master", "replica", "slave", "pubsub"}
-		if !slices.Contains(types, strings.ToLower(string(options[1]))) {
+		if !slices.ContainsFunc(types, func(name string) bool { return is(options[1], name) }) {
 			return nil, replyError(fmt.Sprintf("ERR Unknown client type '%.128s'", options[1]))
 		}
 		if !is(options[1], "normal") {

@@ -185,6 +185,7 @@ func TestManyKeys(t *testing.T) {
 			KEYS {b}19??                                  -> ["{b}1900" ...
 			KEYS {b}19?*                                  -> -UNSUPPORTED more than 100 keys match; use SCAN...
 			KEYS ` + strings.Repeat("?", 1025) + `        -> -UNSUPPORTED a pattern is limited to 1024 bytes
+			CONFIG GET ` + strings.Repeat("save ", 4097) + ` -> -UNSUPPORTED the patterns are limited to 16384 bytes
 			DEL ` + strings.Join(keys[:200], " ") + `     -> :200
 			FLUSHALL                                      -> +OK
 			DBSIZE                                        -> :0
