@@ -92,8 +92,8 @@ func (c *conn) getAlone(p *plan, slot, share int) {
 	}
 }
 
-// runGets replies to the batch from this node's replicas. If a value is large or not a string, or if the primary must
-// serve it, that GET and the later ones begin a pipeline instead.
+// runGets replies to the batch from this node's replicas. If a value is large, or if the primary must serve it, that
+// GET and the later ones begin a pipeline instead.
 func (c *conn) runGets() {
 	b := c.gets
 	if b == nil {
@@ -129,12 +129,15 @@ func (c *conn) replyToGet(response *replica.Response) bool {
 	switch {
 	case response.Outcome == replica.NotFound:
 		c.output.WriteReply(&resp.Null)
-	case response.Outcome == replica.Found && response.OmittedSize == 0 && !response.Format.IsCollection():
+	case response.Outcome != replica.Found || response.OmittedSize > 0:
+		return false
+	case response.Format.IsCollection():
+		reply := errWrongType.reply()
+		c.output.WriteReply(&reply)
+	default:
 		reply := resp.Bytes(response.Value)
 		c.memory.noteValues(len(response.Value))
 		c.output.WriteReply(&reply)
-	default:
-		return false
 	}
 	return true
 }

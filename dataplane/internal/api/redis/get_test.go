@@ -63,6 +63,24 @@ func TestGetAtOnceRepeatsNoRead(t *testing.T) {
 	})
 }
 
+// The metrics count every read of a replica, so a repeated read would appear twice.
+func TestGetOfCollectionRepeatsNoLaterRead(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		c := n.dialRaw(StandalonePort)
+		n.put("local", []byte("1"))
+		wantBytes(t, c, "SADD localSet a\n", ":1\r\n")
+		n.localReads.Store(0)
+
+		gets := encodeGet("localSet") + encodeGet("local") + encodeGet("local")
+		wantBytes(t, c, gets, "-"+string(errWrongType)+"\r\n"+bulk("1")+bulk("1"))
+
+		if got := n.localReads.Load(); got != 3 {
+			t.Errorf("got %d reads for 3 GETs, want 3", got)
+		}
+	})
+}
+
 func TestGetsShareBatches(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
