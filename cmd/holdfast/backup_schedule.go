@@ -70,8 +70,13 @@ func windowText(s *status.Status) string {
 	if c.WindowFrom.IsZero() {
 		return "no current window until a base backup is complete"
 	}
-	age := max(0, s.Time.Sub(c.NewestPoint)).Round(time.Second)
-	return fmt.Sprintf("%v; newest point %v ago", backup.Window{From: c.WindowFrom, To: c.NewestPoint}, age)
+	window := backup.Window{From: c.WindowFrom, To: c.NewestPoint}
+	return fmt.Sprintf("%v; newest point %v ago", window, backupAge(s, c.NewestPoint))
+}
+
+// backupAge returns the age of a backup or a point by the cluster time, which a status of release 0.5.0 lacks.
+func backupAge(s *status.Status, t time.Time) time.Duration {
+	return max(0, cmp.Or(s.Cluster.Time, s.Time).Sub(t)).Round(time.Second)
 }
 
 // backupsText describes the schedule and its last backup in one line.
@@ -82,7 +87,7 @@ func backupsText(s *status.Status) string {
 	case b.Last == nil:
 		return safeText(fmt.Sprintf("none yet; %v", b.Schedule))
 	default:
-		age := max(0, s.Time.Sub(b.Last.Time)).Round(time.Second) // the times may come from different clocks
+		age := backupAge(s, b.Last.Time)
 		return safeText(fmt.Sprintf("last %s, %v ago, %v; %v", b.Last.Name, age, byteSize(b.Last.Bytes), b.Schedule))
 	}
 }

@@ -39,7 +39,7 @@ func checkSchedule(v *view) findings {
 		Risk: "If the cluster is lost, so are the writes since the last backup.",
 	}
 	if b.Last != nil {
-		f.Detail = fmt.Sprintf("The last backup is %s, from %s.", b.Last.Name, v.ago(b.Last.Time))
+		f.Detail = fmt.Sprintf("The last backup is %s, from %s.", b.Last.Name, v.clusterAgo(b.Last.Time))
 	}
 
 	if attempt := v.Map.Backups; attempt.Failure != "" {
@@ -84,7 +84,7 @@ func checkChangeFiles(v *view) findings {
 		Risk: "If the cluster is lost, so are the writes since the newest point.",
 	}
 	if !c.NewestPoint.IsZero() {
-		f.Detail = fmt.Sprintf("Its newest point is from %s.", v.ago(c.NewestPoint))
+		f.Detail = fmt.Sprintf("Its newest point is from %s.", v.clusterAgo(c.NewestPoint))
 	}
 	if attempt.Failure != "" {
 		f.Detail += sentence(fmt.Sprintf(" Node %s reports: %s", attempt.FailedNode, attempt.Failure))
@@ -119,7 +119,7 @@ func checkGap(v *view) findings {
 		f.Detail = fmt.Sprintf("No point after %s can be restored.", from)
 		f.Wait = "The cluster makes a base backup, which begins a new window."
 		f.Risk = "If the cluster is lost before then, so are the writes since the gap began."
-	case v.now.Sub(c.GapTo) < closedGapShownFor:
+	case v.clusterTime().Sub(c.GapTo) < closedGapShownFor:
 		f.Severity = status.Info
 		f.Detail = fmt.Sprintf("No point between %s and %s can be restored.", from, c.GapTo.Format(time.RFC3339))
 		f.Wait = "The backup has resumed, and this note ends a day after the gap."
@@ -136,7 +136,8 @@ func checkStandby(v *view) findings {
 	}
 
 	s := &v.Map.Standby
-	detail := fmt.Sprintf("It has the writes of cluster %s up to %s.", s.Source.ClusterID, v.ago(s.Progress.Point.UTC()))
+	detail := fmt.Sprintf("It has the writes of cluster %s up to %s.",
+		s.Source.ClusterID, v.clusterAgo(s.Progress.Point.UTC()))
 	if !s.Progress.Point.IsSet() {
 		detail = fmt.Sprintf("So far it has loaded %s.", plural(s.Progress.Partitions, "partition", "partitions"))
 	}
@@ -221,7 +222,7 @@ func checkMissingSchedule(v *view) findings {
 			s.Source.ClusterID)
 		f.ToDo = fmt.Sprintf("Nothing, while node %s makes that backup.", v.Backups.Node)
 	}
-	if v.now.Sub(time.UnixMilli(s.ReachedAt)) > missingScheduleWarnedFor {
+	if v.clusterTime().Sub(time.UnixMilli(s.ReachedAt)) > missingScheduleWarnedFor {
 		f.Severity = status.Info
 	}
 	return findings{f}

@@ -528,8 +528,13 @@ var findingCases = map[string]struct {
 	"restore": {func(s *scene) {
 		s.m.Restore = partition.Restore{Backup: "b-1", Partitions: 2, Phase: partition.RestoreWriting}
 	}, "critical restoring", []string{"2 partitions of backup b-1"}},
-	"backup in time":       {func(s *scene) { s.backedUp(89*time.Minute, "") }, "", nil},
-	"backup overdue":       {func(s *scene) { s.backedUp(91*time.Minute, "") }, "warning backup-overdue", []string{"b-1, from 91 min ago", "log of node n1"}},
+	"backup in time": {func(s *scene) { s.backedUp(89*time.Minute, "") }, "", nil},
+	"backup overdue": {func(s *scene) { s.backedUp(91*time.Minute, "") }, "warning backup-overdue", []string{"b-1, from 91 min ago", "log of node n1"}},
+	"backup seen by a server whose clock is ahead": {func(s *scene) {
+		s.backedUp(91*time.Minute, "")
+		s.clockOffset = 5 * day
+		s.now = s.now.Add(s.clockOffset)
+	}, "warning backup-overdue", []string{"b-1, from 91 min ago"}},
 	"backup fails":         {func(s *scene) { s.backedUp(time.Hour, "no space") }, "warning backup-failed", []string{"n2 reports: no space", "/mnt"}},
 	"new URL":              {func(s *scene) { s.changedURL() }, "", nil},
 	"new URL, was overdue": {func(s *scene) { s.changedURL(backupOverdueCode) }, "warning backup-overdue", []string{"no backup yet"}},

@@ -127,6 +127,7 @@ func newView(f *facts) *view {
 // Without its report, the server's own view applies.
 func (v *view) fillCluster() {
 	cluster := v.local.Cluster
+	cluster.Time = v.clusterTime()
 	cluster.ForeignNodes = nil
 	cluster.BootstrapBlocked = ""
 	cluster.Rejected = v.report.Cluster.Rejected
@@ -472,6 +473,9 @@ func (v *view) eachNode(ids []partition.NodeID, describe func(*node) string) str
 
 // ago returns a text such as "12 s ago".
 func (v *view) ago(t time.Time) string { return duration(v.now.Sub(t)) + " ago" }
+
+// clusterAgo is like ago for the times of backups, which are cluster times.
+func (v *view) clusterAgo(t time.Time) string { return duration(v.clusterTime().Sub(t)) + " ago" }
 
 // listWithHosts returns a text such as "n1 on 10.0.0.1 and n2 on 10.0.0.2".
 func (v *view) listWithHosts(ids []partition.NodeID) string {

@@ -99,12 +99,15 @@ function sizeOf(load) {
   return html`${load.keys.includes(null) && 'at least '}<b>${count(keys)}</b> ${keys === 1 ? 'key' : 'keys'}, <b>${bytes(sum(load.bytes))}</b>`;
 }
 
+// backupAge counts from the cluster time, which backups carry, because the server's own clock may be wrong.
+const backupAge = (status, time) => since(status.cluster.time ? status.cluster : status, time);
+
 // windowRow shows the times to which the continuous backup can restore the cluster.
 function windowRow(status) {
   const { window_from: from, newest_point: to } = status.backups.continuous;
   const problem = status.findings.find((f) => ['backup-behind', 'backup-gap'].includes(f.code) && f.severity !== 'info');
   const bounds = from
-    ? html`<span title="${from} to ${to}"><b>${since(status, from)}</b> to <b>${since(status, to)}</b> ago</span>`
+    ? html`<span title="${from} to ${to}"><b>${backupAge(status, from)}</b> to <b>${backupAge(status, to)}</b> ago</span>`
     : html`<b>awaits a base backup</b>`;
   return ['Restorable', bounds, SEVERITIES[problem?.severity]];
 }
@@ -112,14 +115,14 @@ function windowRow(status) {
 function standbyRow(status) {
   const { standby, findings } = status;
   const severity = SEVERITIES[findings.find((f) => f.code.startsWith('standby-'))?.severity];
-  return ['Standby lag', standby.time ? html`<b>${since(status, standby.time)}</b>` : 'loading a base backup', severity];
+  return ['Standby lag', standby.time ? html`<b>${backupAge(status, standby.time)}</b>` : 'loading a base backup', severity];
 }
 
 function backupRow(status) {
   const { backups, findings } = status, last = backups?.last;
   if (!backups) return ['Last backup', 'none scheduled'];
   const severity = SEVERITIES[findings.find((f) => ['backup-failed', 'backup-overdue'].includes(f.code))?.severity];
-  return ['Last backup', last ? html`<span title=${last.name}><b>${since(status, last.time)}</b> ago</span>` : html`<b>none yet</b>`, severity];
+  return ['Last backup', last ? html`<span title=${last.name}><b>${backupAge(status, last.time)}</b> ago</span>` : html`<b>none yet</b>`, severity];
 }
 
 function NodeCard({ status, n }) {
