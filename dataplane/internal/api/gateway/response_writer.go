@@ -18,8 +18,9 @@ var (
 	noDeadline time.Time
 )
 
-// responseWriter owns the write deadline of a response. Because net/http cannot extend a deadline that has passed,
-// no deadline is set between writes, and a missed deadline fails the response permanently.
+// responseWriter owns the write deadline of a response. It times each write itself, and tells net/http only of a missed
+// deadline, which fails the response permanently. Over HTTP/2, setting and clearing a deadline would each wait for the
+// connection's goroutine, which all streams of a proxy share.
 //
 // A short request keeps the deadline of http.Server.WriteTimeout instead, since clearing it and setting others costs
 // 6 % of the instructions of a GET. A handler for keys must therefore call expectWait before it waits.
@@ -39,6 +40,7 @@ type responseWriter struct {
 
 	mu       sync.Mutex    // guards the fields below, which stop and endWithin change from other goroutines
 	deadline time.Time     // ends the write in progress; noDeadline between writes
+	timer    *time.Timer   // calls interruptIfLate at the deadline; nil before the first write
 	timeLeft time.Duration // the time granted by endWithin, which starts with the next write; otherwise 0
 	endsAt   time.Time     // limits all writes; noDeadline until stop or endWithin
 }
@@ -112,7 +114,7 @@ func (w *responseWriter) within(timeout time.Duration, write func() error) error
 		return w.err
 	}
 
-	w.hasServerDeadline = false
+	w.expectLongWait()
 	if hasTime := w.beginWrite(timeout); hasTime {
 		w.err = write()
 	}
@@ -135,20 +137,37 @@ func (w *responseWriter) beginWrite(timeout time.Duration) (isInTime bool) {
 	}
 
 	w.deadline = earlier(w.endsAt, now.Add(timeout))
-	w.setDeadline(w.deadline)
+	if w.timer == nil {
+		w.timer = time.AfterFunc(w.deadline.Sub(now), func() {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.interruptIfLate()
+		})
+	} else {
+		w.timer.Reset(w.deadline.Sub(now))
+	}
 	return now.Before(w.deadline)
 }
 
-// endWrite reports whether a write has ended before its deadline, and in that case clears the connection's deadline.
+// interruptIfLate fails the write in progress if its deadline has passed, and clears that deadline. The timer may call
+// it when the write, or even the request, has just ended. The caller holds mu.
+func (w *responseWriter) interruptIfLate() {
+	isWriting := !w.deadline.Equal(noDeadline)
+	if isWriting && !time.Now().Before(w.deadline) {
+		w.deadline = noDeadline
+		w.setDeadline(aLongTimeAgo)
+	}
+}
+
+// endWrite reports whether a write has ended before its deadline.
 func (w *responseWriter) endWrite() (isInTime bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	isInTime = time.Now().Before(w.deadline)
+	w.timer.Stop()
+	w.interruptIfLate()
+	isInTime = !w.deadline.Equal(noDeadline)
 	w.deadline = noDeadline
-	if isInTime {
-		w.setDeadline(noDeadline)
-	}
 	return isInTime
 }
 
@@ -176,7 +195,7 @@ func (w *responseWriter) endAt(t time.Time) {
 	w.endsAt = earlier(w.endsAt, t)
 	if t.Before(w.deadline) { // never true between writes, because noDeadline is the zero time
 		w.deadline = t
-		w.setDeadline(t)
+		w.timer.Reset(time.Until(t))
 	}
 }
 

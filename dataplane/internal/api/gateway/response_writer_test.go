@@ -167,11 +167,32 @@ func TestStalledBodyEndsWatch(t *testing.T) {
 type deadlineRecorder struct {
 	httptest.ResponseRecorder
 	deadline time.Time
+	calls    int
 }
 
 func (r *deadlineRecorder) SetWriteDeadline(t time.Time) error {
 	r.deadline = t
+	r.calls++
 	return nil
+}
+
+// Over HTTP/2, each call waits for the goroutine that serves all streams of the connection.
+func TestTimelyWritesSetNoDeadline(t *testing.T) {
+	t.Parallel()
+	below := &deadlineRecorder{}
+	w := newResponseWriter(below, &http.Request{ProtoMajor: 2}, time.Minute)
+	w.expectLongWait()
+	below.calls = 0
+
+	for range 3 {
+		if _, err := io.WriteString(w, "a"); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if below.calls > 0 {
+		t.Errorf("3 writes have set the deadline %d times, want never", below.calls)
+	}
 }
 
 // Such a deadline keeps a finished stream in memory, and resets it a minute later.
