@@ -46,6 +46,8 @@ func newStartQueue(isCongested func() bool) *startQueue {
 	}
 }
 
+func (q *startQueue) isFull() bool { return len(q.slots) == cap(q.slots) }
+
 // acquire waits for a slot until ctx is done. client is a watchOwner.client. The slot is held until it expires or
 // release is called, which may happen more than once.
 func (q *startQueue) acquire(ctx context.Context, client string) (release func(), _ error) {

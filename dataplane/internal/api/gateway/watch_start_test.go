@@ -133,8 +133,8 @@ func TestQueuedWatchGetsBookmarksAndThenStarts(t *testing.T) {
 		if !hasStarted {
 			t.Errorf("got %s, want a synced event", w.Body)
 		}
-		if got := strings.Count(whileQueued, `"bookmark"`); got != 2 {
-			t.Errorf("got %d bookmarks in 25 s of waiting, want 2: %s", got, w.Body)
+		if got := strings.Count(whileQueued, `"bookmark"`); got != 3 {
+			t.Errorf("got %d bookmarks in 25 s of waiting, want one at once and 2 later: %s", got, w.Body)
 		}
 	})
 }
