@@ -150,6 +150,40 @@ func TestCrowdIsWokenInTurns(t *testing.T) {
 	})
 }
 
+// Streams that share a connection are woken at once, and then send one after another.
+func TestChangesAreMergedWhileCrowdSends(t *testing.T) {
+	run(t, func(t *testing.T, w *world) {
+		crowd := w.joinCrowd(10*wakeWidth, func(i int, m *member) {
+			m.sendTime = time.Duration(i) * flushInterval / (2 * wakeWidth)
+		})
+
+		want := w.putSeries(50, 1)
+		w.feedFor(20 * flushInterval)
+
+		values, messages := crowd[len(crowd)-1].received()
+		if !slices.Equal(values, want) {
+			t.Errorf("the last watch got %v, want %v", values, want)
+		}
+		if messages > 12 {
+			t.Errorf("the last watch got 50 changes in %d messages, want at most 12", messages)
+		}
+	})
+}
+
+func TestTrickleOfSlowClientsDelaysNobody(t *testing.T) {
+	run(t, func(t *testing.T, w *world) {
+		crowd := w.joinCrowd(10*wakeWidth, func(i int, m *member) {
+			m.sendTime = time.Duration(i) * flushInterval / (wakeWidth / 2)
+		})
+
+		w.putSeries(50, 1)
+
+		if _, messages := crowd[0].received(); messages != 50 {
+			t.Errorf("the quickest watch got 50 changes in %d messages, want 50", messages)
+		}
+	})
+}
+
 func TestLargeChangesAreNotHeldBack(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		crowd := w.joinCrowd(10*wakeWidth, func(_ int, m *member) {

@@ -139,7 +139,8 @@ type message struct {
 	size       int64                   // the bytes that count towards the hub's limit, including the room for encodings
 	ready      chan struct{}           // receives tokens once next is set; see wakeWidth
 	next       atomic.Pointer[message]
-	wakesCrowd bool // more watches wait for next than there are tokens
+	wakesCrowd bool         // more watches wait for next than there are tokens
+	sent       atomic.Int64 // the number of watches that have sent the message
 	queued     queuing
 }
 

@@ -20,6 +20,7 @@ type group struct {
 
 	tail        *message      // the newest message
 	tailReady   chan struct{} // the ready channel of the message before tail
+	tailSent    int64         // the value of tail.sent at the last call of isSending
 	pending     []Event       // the events that are not in a message yet
 	isDirty     bool          // the group is in Hub.dirty
 	cursorAt    time.Time     // when the last message with a cursor was created
@@ -41,6 +42,7 @@ func (g *group) link(m *message) {
 	g.tail.wakesCrowd = g.isCrowd()
 	g.tailReady = g.tail.ready
 	g.tail = m
+	g.tailSent = 0
 	for range min(g.watches, wakeWidth) {
 		g.tailReady <- struct{}{}
 	}
@@ -66,8 +68,21 @@ const maxMergedBytes = 64 << 10
 // no watch is waiting for it, so stalled watches do not count. The caller holds the hub's lock.
 func (g *group) isWaking() bool { return g.isCrowd() && g.tailReady != nil && len(g.tailReady) == 0 }
 
+// isSending reports whether a crowd is busy with sending its newest message. Waking ends long before that if thousands
+// of streams queue for a few connections. Only brisk progress since the last call counts, so that slow clients cannot
+// hold up the others. The caller holds the hub's lock.
+func (g *group) isSending() bool {
+	before := g.tailSent
+	g.tailSent = g.tail.sent.Load()
+	isBrisk := g.tailSent-before >= wakeWidth
+	return isBrisk && g.tailSent < int64(g.watches)
+}
+
 // shouldMerge reports whether the pending changes should wait, and share a message with later ones.
-func (g *group) shouldMerge() bool { return g.isWaking() && sizeOf(g.pending) < maxMergedBytes }
+func (g *group) shouldMerge() bool {
+	isBusy := g.isSending() || g.isWaking()
+	return isBusy && sizeOf(g.pending) < maxMergedBytes
+}
 
 // join adds a watch to the group of its target. The watch must call leave at the end.
 func (h *Hub) join(t Target, caller string) *group {

@@ -257,5 +257,6 @@ func (w *watch) follow(last *message) error {
 		if err := w.send(c); err != nil {
 			return err
 		}
+		last.sent.Add(1)
 	}
 }
