@@ -143,17 +143,24 @@ func (c *crowd) check(ctx context.Context, users int) (*crowdResult, error) {
 	changeAll := func(ctx context.Context) error { return cmp.Or(c.changeAll(ctx), c.awaitUsers(ctx, c.users)) }
 
 	r := &crowdResult{
-		empty:  &step{name: "no users", run: pause(2 * time.Second)},
-		start:  &step{name: "paced start", run: start, connects: true},
-		idle:   &step{name: "idle", run: pause(bookmarkPeriod)},
-		series: &step{name: "100 changes", run: series},
-		storm:  &step{name: "all return", run: storm, connects: true},
+		empty: &step{name: "no users", run: pause(2 * time.Second)},
+		start: &step{name: "paced start", run: start, connects: true},
+		idle:  &step{name: "idle", run: pause(bookmarkPeriod)},
+		storm: &step{name: "all return", run: storm, connects: true},
 	}
-	for range 5 {
-		r.singles = append(r.singles, &step{name: "one change", run: change})
+
+	// Single changes and series alternate, because the speed of a shared machine can halve within seconds.
+	var broadcasts []*step
+	for range 3 {
+		before := &step{name: "one change", run: change}
+		hundred := &step{name: "100 changes", run: series}
+		after := &step{name: "one change", run: change}
+		broadcasts = append(broadcasts, before, hundred, after)
+		r.singles = append(r.singles, before, after)
+		r.series = append(r.series, hundred)
 	}
-	plan := slices.Concat([]*step{r.empty, r.start, r.idle}, r.singles, []*step{
-		r.series,
+
+	plan := slices.Concat([]*step{r.empty, r.start, r.idle}, broadcasts, []*step{
 		{name: "readers stall", run: c.stallReaders},
 		{name: "kill -9, restart", run: c.crash, killsNode: true},
 		r.storm,

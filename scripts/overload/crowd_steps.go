@@ -183,23 +183,23 @@ func seconds(d time.Duration) string { return fmt.Sprintf("%.1f s", d.Seconds())
 
 // crowdResult contains the steps that are compared or published.
 type crowdResult struct {
-	empty, start, idle, series, storm *step
-	singles                           []*step
-	peakMemory                        int64
-	worstPut                          float64 // the highest p99 outside the crash, in milliseconds
+	empty, start, idle, storm *step
+	singles, series           []*step
+	peakMemory                int64
+	worstPut                  float64 // the highest p99 outside the crash, in milliseconds
 }
 
-// singleDelay returns the median p99 of the delays of single changes, in milliseconds.
-func (r *crowdResult) singleDelay() float64 {
+// medianDelay returns the median of the steps' p99 delays, in milliseconds.
+func medianDelay(steps []*step) float64 {
 	var delays []float64
-	for _, s := range r.singles {
+	for _, s := range steps {
 		delays = append(delays, s.delays.Milliseconds(99))
 	}
 	return bench.Median(delays)
 }
 
 func (r *crowdResult) checkRatios() (errs error) {
-	series := r.series.delays.Milliseconds(99) / r.singleDelay()
+	series := medianDelay(r.series) / medianDelay(r.singles)
 	storm := r.storm.took.Seconds() / r.start.took.Seconds()
 	fmt.Printf("100 changes / one change: %.1f; all return / paced start: %.1f\n", series, storm)
 
@@ -231,7 +231,7 @@ func (r *crowdResult) summary(way string, users int) []string {
 
 	return []string{
 		way, strconv.Itoa(users), fmt.Sprint(r.peakMemory/mib, " MiB"),
-		fmt.Sprintf("%.0f ms", r.singleDelay()), fmt.Sprintf("%.0f ms", r.series.delays.Milliseconds(99)),
+		fmt.Sprintf("%.0f ms", medianDelay(r.singles)), fmt.Sprintf("%.0f ms", medianDelay(r.series)),
 		seconds(r.storm.took),
 		cpu(float64(users)*r.idle.took.Seconds(), r.idle), cpu(events, r.singles...), cpu(float64(users), r.storm),
 		fmt.Sprintf("%.0f ms", r.worstPut),
