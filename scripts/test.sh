@@ -130,7 +130,8 @@ case "$kind" in
     # The servers run with the garbage collector's default, as those of users do.
     # A pause restarts a failover, which takes up to 3 s, so these tests get fewer pauses.
     run_with="env -u GOGC ${run_with:+$run_with -every 6s}"
-    HOLDFAST_BINARY="$PWD/bin/holdfast" go_test -parallel 4 -timeout 40m "$@" $tests
+    # The timeout only ends a hang. At night these tests take 35 minutes on two cores, and some machines are half as fast.
+    HOLDFAST_BINARY="$PWD/bin/holdfast" go_test -parallel 4 -timeout 120m "$@" $tests
     ;;
   *)
     echo "usage: $0 unit|race|planted|pages|fuzz|walk|raft|scenarios|process|kill" >&2
