@@ -280,12 +280,15 @@ nightly() {
   stage many-partitions scripts/test.sh process -run "$many_partitions"
 }
 
-# upgrade_previous upgrades clusters of the previous release under load, and rolls them back.
+# upgrade_previous upgrades clusters and library servers of the previous release under load, and rolls them back.
 upgrade_previous() {
-  local old=$work/holdfast-previous
-  build_release "$(list_releases | tail -1)" "$old" &&
+  local old=$work/holdfast-previous server=$work/server-previous release
+  release=$(list_releases | tail -1)
+  build_release "$release" "$old" &&
+    build_release "$release" "$server" ./coordinator/cluster/example/bbolt &&
     make upgrade OLD="$old" UPGRADE="-small -backups 1" &&
-    make upgrade OLD="$old" UPGRADE="-small -types"
+    make upgrade OLD="$old" UPGRADE="-small -types" &&
+    make examples EXAMPLES="-only bbolt -duration 10s -old '$old' -old-server '$server'"
 }
 
 prerelease() {

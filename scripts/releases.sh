@@ -19,12 +19,12 @@ release_commit() {
   fi
 }
 
-# build_release VERSION FILE builds the binary of a release.
+# build_release VERSION FILE [PACKAGE] builds the binary of a release, or another of its commands.
 build_release() (
   commit=$(release_commit "$1")
   sources=$(mktemp -d)
   trap 'rm -rf "$sources"' EXIT
   git archive "$commit" | tar -x -C "$sources"
-  go build -C "$sources" -o holdfast ./cmd/holdfast
+  go build -C "$sources" -o holdfast "${3:-./cmd/holdfast}"
   mv "$sources/holdfast" "$2"
 )

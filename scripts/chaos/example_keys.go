@@ -34,13 +34,15 @@ const (
 // keyTest sends requests to servers that have keys and values, and records the requests.
 type keyTest struct {
 	*exampleTest
-	http    *http.Client
-	values  atomic.Int64
-	joining int // the number of servers that join under load
+	http        *http.Client
+	values      atomic.Int64
+	joining     int         // the number of servers that join under load
+	lacksUpdate atomic.Bool // some servers may run an old release, with which no server may call Update
 }
 
 func newKeyTest(e *exampleTest) *keyTest {
 	t := &keyTest{exampleTest: e, http: &http.Client{Timeout: requestTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: e.flags.Clients}}}
+	t.lacksUpdate.Store(e.flags.Old != "")
 	e.recovered = func(ctx context.Context) error {
 		if err := forEach(e.cluster.Nodes, t.checkServes); err != nil {
 			return err
@@ -117,6 +119,9 @@ func (t *keyTest) injectUnderLoad(ctx context.Context) error {
 		clients.Go(func() { t.runClient(loading, i+1) })
 	}
 	err := t.join(ctx)
+	if err == nil && t.flags.Old != "" {
+		err = t.upgradeAndRollBack(ctx)
+	}
 	if err == nil {
 		err = t.injectFaults(ctx, t.checkEnough)
 	}
@@ -140,7 +145,9 @@ func (t *keyTest) runClient(ctx context.Context, number int) {
 		case 1:
 			t.sendToAny(number, kind, fmt.Sprintf("hot-%d-%d", period, rand.IntN(hotKeys)))
 		default:
-			t.sendToAny(number, history.Increment, fmt.Sprintf("counter-%d-%d", period, rand.IntN(counters)))
+			if !t.lacksUpdate.Load() {
+				t.sendToAny(number, history.Increment, fmt.Sprintf("counter-%d-%d", period, rand.IntN(counters)))
+			}
 		}
 	}
 }

@@ -39,15 +39,20 @@ var examples = map[string]example{
 
 type examplesCommand struct {
 	commonFlags
-	Duration time.Duration `default:"1m" help:"How long faults are injected into each example."`
-	Only     string        `enum:",memory,bbolt,cache,scheduler" default:"" help:"Run only this example: memory, bbolt, cache or scheduler."`
-	Server   string        `type:"existingfile" placeholder:"BINARY" help:"Test this server in place of the example of -only. It needs the same flags and routes."`
-	Clients  int           `default:"8" help:"Clients of the servers with keys, each with one request at a time."`
-	Longest  time.Duration `help:"Fail if a partition had no owner for longer than this after one server of the scheduler was killed. 0: no limit."`
+	Duration  time.Duration `default:"1m" help:"How long faults are injected into each example."`
+	Only      string        `enum:",memory,bbolt,cache,scheduler" default:"" help:"Run only this example: memory, bbolt, cache or scheduler."`
+	Server    string        `type:"existingfile" placeholder:"BINARY" help:"Test this server in place of the example of -only. It needs the same flags and routes."`
+	Old       string        `type:"existingfile" placeholder:"BINARY" and:"old" help:"Begin with the coordinators of this release, and upgrade and roll back before the faults. It needs -only bbolt."`
+	OldServer string        `type:"existingfile" placeholder:"BINARY" and:"old" help:"The bbolt example of the same release."`
+	Clients   int           `default:"8" help:"Clients of the servers with keys, each with one request at a time."`
+	Longest   time.Duration `help:"Fail if a partition had no owner for longer than this after one server of the scheduler was killed. 0: no limit."`
 }
 
 // Run runs one trial for each example, or for each bug.
 func (c *examplesCommand) Run(ctx context.Context) error {
+	if c.Old != "" && (c.Only != "bbolt" || c.Server != "" || c.Sabotage != "") {
+		return errors.New("-old needs -only bbolt, and does not accept -server or -sabotage")
+	}
 	if c.Sabotage != "" {
 		return c.runBugs(ctx, exampleBugs, func(b *bug) trial { return c.newTrial(b.noticedBy) })
 	}
@@ -66,6 +71,11 @@ func (c *examplesCommand) Run(ctx context.Context) error {
 func (c *examplesCommand) newTrial(name string) trial {
 	return trial{name: name, example: examples[name].source, prepare: func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
 		e := &exampleTest{flags: c, nemesis: n}
+		if c.Old != "" {
+			if err := n.beginWithOldBinary(o, c.Old); err != nil {
+				return nil, err
+			}
+		}
 		o.Partitions = examplePartitions
 		o.CoordinatorFlags = append(o.CoordinatorFlags, "--application", examples[name].application)
 		o.Server = func(m *cluster.Member, coordinators []string) []string {
@@ -73,7 +83,7 @@ func (c *examplesCommand) newTrial(name string) trial {
 				m.ExpectExit(removedText)
 			}
 			return append([]string{
-				cmp.Or(c.Server, filepath.Join(n.dir, serverFile)),
+				cmp.Or(c.Server, c.OldServer, filepath.Join(n.dir, serverFile)),
 				"-id",
 				m.Name,
 				"-coordinators",

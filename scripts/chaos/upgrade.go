@@ -184,6 +184,11 @@ func (u *upgrade) roll(ctx context.Context, p *binary, clusterVersion partition.
 		if err := u.replace(ctx, m, p); err != nil {
 			return err
 		}
+		if !m.Node && u.flags.Old != "" {
+			if err := u.electBothReleases(ctx); err != nil {
+				return err
+			}
+		}
 		if p == &u.new && slices.ContainsFunc(members[i+1:], func(o *cluster.Member) bool { return o.Node }) && u.random.IntN(4) == 0 {
 			_ = u.finish(ctx) // a node is behind, so the command must not raise the cluster version
 		}
@@ -231,7 +236,72 @@ func (u *upgrade) replace(ctx context.Context, m *cluster.Member, p *binary) err
 
 // install sets the binary for the next start of a member.
 func (u *upgrade) install(m *cluster.Member, p *binary) {
-	m.Args[slices.IndexFunc(m.Args, func(arg string) bool { return arg == u.old.path || arg == u.new.path })] = p.path
+	replaceBinary(m, u.old.path, p.path)
+	replaceBinary(m, u.new.path, p.path)
+}
+
+// replaceBinary makes the next start of a member use another binary, if it would use from.
+func replaceBinary(m *cluster.Member, from, to string) {
+	if i := slices.Index(m.Args, from); i >= 0 {
+		m.Args[i] = to
+	}
+}
+
+// maxElections is far more than a release needs to win one, because it has at least an even chance against the other.
+const maxElections = 30
+
+// electBothReleases kills the leading coordinator until each release has won an election. It does nothing if all
+// coordinators run the same release.
+func (n *nemesis) electBothReleases(ctx context.Context) error {
+	isNew := func(m *cluster.Member) bool { return slices.Contains(m.Args, n.newBinary) }
+	isOld := func(m *cluster.Member) bool { return !isNew(m) }
+	if !slices.ContainsFunc(n.cluster.Coordinators, isNew) || !slices.ContainsFunc(n.cluster.Coordinators, isOld) {
+		return nil
+	}
+
+	var winners []*cluster.Member
+	for range maxElections {
+		winner, err := n.forceElection(ctx)
+		if err != nil {
+			return violation("coordinators of two releases elect no leader: %v", err)
+		}
+		n.log("%s leads, and runs the new binary: %t", winner.Name, isNew(winner))
+
+		winners = append(winners, winner)
+		if slices.ContainsFunc(winners, isNew) && slices.ContainsFunc(winners, isOld) {
+			return nil
+		}
+	}
+	return violation("the same release has won %d elections in a row", maxElections)
+}
+
+// forceElection kills the leader when all coordinators are ready, and starts it again when another one leads.
+func (n *nemesis) forceElection(ctx context.Context) (winner *cluster.Member, err error) {
+	if err := n.awaitCoordinators(ctx); err != nil {
+		return nil, err
+	}
+	leader, err := n.awaitLeader(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	defer n.record("election", "kill -9 "+leader.Name+", the leader")()
+	if err := leader.Kill(); err != nil {
+		return nil, err
+	}
+	if winner, err = n.awaitLeader(ctx); err != nil {
+		return nil, err
+	}
+	if err := leader.Start(); err != nil {
+		return nil, err
+	}
+	return winner, n.awaitCoordinators(ctx)
+}
+
+func (n *nemesis) awaitCoordinators(ctx context.Context) error {
+	return await(ctx, n.cluster, "all coordinators are ready", func(ctx context.Context) error {
+		return forEach(n.cluster.Coordinators, func(m *cluster.Member) error { return m.Get(ctx, "/readyz", nil) })
+	})
 }
 
 // awaitMember waits as holdfast wait-ready does. With faults, it does not wait for the replicas.
