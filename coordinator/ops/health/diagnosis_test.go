@@ -762,6 +762,24 @@ func TestServedLeavesOutWhatFails(t *testing.T) {
 	}
 }
 
+// The command line and the console compute the ages of backups from that time.
+func TestStatusHasClusterTimeOnceItIsKnown(t *testing.T) {
+	t.Parallel()
+	s := healthyScene()
+	want := s.now
+	s.clockOffset = 5 * day
+	s.now = s.now.Add(s.clockOffset)
+
+	if got := diagnose(&s.facts).Cluster.Time; !got.IsZero() {
+		t.Errorf("with an unconfirmed clock: got the cluster time %v, want none", got)
+	}
+
+	s.knowsTime = true
+	if got := diagnose(&s.facts).Cluster.Time; !got.Equal(want) {
+		t.Errorf("got the cluster time %v, want %v", got, want)
+	}
+}
+
 func TestStatusMatchesOpenAPIDocument(t *testing.T) {
 	t.Parallel()
 	for name, value := range map[string]any{

@@ -298,6 +298,7 @@ func (g *Gatherer) collectFacts(local Local) *facts {
 		nodeResponses: g.nodes.responses(),
 		certificates:  status.ExpiryOf(g.config.Certificates),
 		clockOffset:   g.config.Clock.Offset(),
+		knowsTime:     g.config.Clock.IsConfirmed(),
 	}
 	f.events = g.events.all() // mergeCoordinatorReports has just updated them
 	return f

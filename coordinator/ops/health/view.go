@@ -18,6 +18,7 @@ import (
 type facts struct {
 	now           time.Time
 	clockOffset   time.Duration // how far now is ahead of the cluster time
+	knowsTime     bool          // other servers have confirmed that offset
 	self          string        // the ID of this server
 	local         Local
 	coordinators  map[string]response[CoordinatorReport] // by ID
@@ -127,7 +128,9 @@ func newView(f *facts) *view {
 // Without its report, the server's own view applies.
 func (v *view) fillCluster() {
 	cluster := v.local.Cluster
-	cluster.Time = v.clusterTime()
+	if v.knowsTime {
+		cluster.Time = v.clusterTime()
+	}
 	cluster.ForeignNodes = nil
 	cluster.BootstrapBlocked = ""
 	cluster.Rejected = v.report.Cluster.Rejected
