@@ -114,7 +114,7 @@ func (s *stream) follow(q watch.Request, client string) error {
 	q.Pace = func(cost int) error { return s.gateway.watches.skips.pace(s.ctx, s.caller, cost) }
 
 	// In a crowd, the request may have waited for most of its client's timeout before it was read.
-	if s.gateway.watches.starts.isFull() {
+	if s.gateway.watches.starts.isBacklogged(client) {
 		s.sendBookmark()
 	}
 	endStart, err := s.gateway.watches.starts.acquire(s.ctx, client)

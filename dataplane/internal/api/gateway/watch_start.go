@@ -46,7 +46,15 @@ func newStartQueue(isCongested func() bool) *startQueue {
 	}
 }
 
-func (q *startQueue) isFull() bool { return len(q.slots) == cap(q.slots) }
+// isBacklogged reports whether a new watch of the client would wait for a slot on a congested node. A partition's
+// outage fills the slots too, but then clients should soon learn that the watch cannot begin.
+func (q *startQueue) isBacklogged(client string) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	own := q.clients[client]
+	isFull := len(q.slots) == startSlots || (own != nil && len(own.slots) == clientStartSlots)
+	return isFull && q.isCongested()
+}
 
 // acquire waits for a slot until ctx is done. client is a watchOwner.client. The slot is held until it expires or
 // release is called, which may happen more than once.

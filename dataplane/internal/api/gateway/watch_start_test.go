@@ -133,8 +133,46 @@ func TestQueuedWatchGetsBookmarksAndThenStarts(t *testing.T) {
 		if !hasStarted {
 			t.Errorf("got %s, want a synced event", w.Body)
 		}
-		if got := strings.Count(whileQueued, `"bookmark"`); got != 3 {
-			t.Errorf("got %d bookmarks in 25 s of waiting, want one at once and 2 later: %s", got, w.Body)
+		if got := strings.Count(whileQueued, `"bookmark"`); got != 2 {
+			t.Errorf("got %d bookmarks in 25 s of waiting, want 2: %s", got, w.Body)
+		}
+	})
+}
+
+func TestWatchInCrowdGetsBookmarkAtOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := newBubbleGateway(t, newFakeBackend("n2"), Limits{})
+		g.watches.starts.isCongested = func() bool { return true }
+		for range startSlots {
+			g.watches.starts.slots <- struct{}{}
+		}
+
+		w := startWatch(t, g, "?prefix=&initial=true")
+		synctest.Wait()
+		w.end()
+		<-w.done
+
+		if got := strings.Count(w.Body.String(), `"bookmark"`); got != 1 {
+			t.Errorf("got %d bookmarks before any time has passed, want 1: %s", got, w.Body)
+		}
+	})
+}
+
+func TestCrowdOfOneClientIsBackloggedOnlyForThatClient(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q := newStartQueue(func() bool { return true })
+		var all sync.WaitGroup
+		defer all.Wait()
+
+		startStalled(t.Context(), q, &all, clientStartSlots, func(int) string { return "greedy" })
+
+		if !q.isBacklogged("greedy") {
+			t.Error("a client without a free slot is not backlogged")
+		}
+		if q.isBacklogged("modest") {
+			t.Error("another client is backlogged, although there are free slots")
 		}
 	})
 }
