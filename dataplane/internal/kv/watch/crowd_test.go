@@ -184,6 +184,25 @@ func TestTrickleOfSlowClientsDelaysNobody(t *testing.T) {
 	})
 }
 
+func TestStalledWatchDoesNotHoldBackNextChange(t *testing.T) {
+	run(t, func(t *testing.T, w *world) {
+		crowd := w.joinCrowd(3*wakeWidth, func(i int, m *member) {
+			if i == 1 {
+				m.sendTime = time.Hour
+			}
+		})
+		w.putSeries(1, 1)
+
+		w.put("k", "2")
+		w.feed()
+		synctest.Wait()
+
+		if values, _ := crowd[0].received(); len(values) != 2 {
+			t.Errorf("got %v without a further flush, want 2 changes", values)
+		}
+	})
+}
+
 func TestLargeChangesAreNotHeldBack(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		crowd := w.joinCrowd(10*wakeWidth, func(_ int, m *member) {

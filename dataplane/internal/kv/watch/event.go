@@ -140,7 +140,8 @@ type message struct {
 	ready      chan struct{}           // receives tokens once next is set; see wakeWidth
 	next       atomic.Pointer[message]
 	wakesCrowd bool         // more watches wait for next than there are tokens
-	sent       atomic.Int64 // the number of watches that have sent the message
+	sending    atomic.Int64 // the number of watches that are sending the message
+	sent       atomic.Int64 // the number of watches that have finished that
 	queued     queuing
 }
 

@@ -75,7 +75,7 @@ func (g *group) isSending() bool {
 	before := g.tailSent
 	g.tailSent = g.tail.sent.Load()
 	isBrisk := g.tailSent-before >= wakeWidth
-	return isBrisk && g.tailSent < int64(g.watches)
+	return isBrisk && g.tail.sending.Load() > wakeWidth
 }
 
 // shouldMerge reports whether the pending changes should wait, and share a message with later ones.

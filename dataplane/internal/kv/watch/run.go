@@ -254,9 +254,13 @@ func (w *watch) follow(last *message) error {
 		case c.isBroken:
 			return ErrNoHistory
 		}
-		if err := w.send(c); err != nil {
+
+		last.sending.Add(1)
+		err = w.send(c)
+		last.sending.Add(-1)
+		last.sent.Add(1)
+		if err != nil {
 			return err
 		}
-		last.sent.Add(1)
 	}
 }
