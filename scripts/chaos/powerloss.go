@@ -26,7 +26,7 @@ import (
 
 type powerLossCommand struct {
 	commonFlags
-	Losses     int           `default:"20" help:"Number of power losses. A run that proves nothing gets up to twice as many."`
+	Losses     int           `default:"20" help:"Number of power losses. A run that proves nothing continues for up to a minute."`
 	Nodes      int           `default:"5" help:"Data nodes."`
 	Partitions int           `default:"16" help:"Partitions."`
 	Tellers    int           `default:"6" help:"Clients that make transfers between 1,000 accounts without hash tags. Half of them use Redis."`
@@ -124,15 +124,26 @@ func (t *powerLossTest) checkEnough() error {
 }
 
 func (t *powerLossTest) runRounds(ctx context.Context) error {
-	for p := &t.power; p.count < t.flags.Losses || (p.count < 2*t.flags.Losses && t.checkEnough() != nil); {
-		if err := errors.Join(t.cutPowerUnderLoad(ctx), ctx.Err()); err != nil {
+	for t.power.count < t.flags.Losses {
+		if err := t.runRound(ctx); err != nil {
 			return err
 		}
-		if err := t.check(ctx, t.keysOfRound()); err != nil {
+	}
+
+	// The overtime is not a number of losses, because those during a start rarely find unsynced data.
+	for began := time.Now(); t.checkEnough() != nil && time.Since(began) < overtime; {
+		if err := t.runRound(ctx); err != nil {
 			return err
 		}
 	}
 	return t.check(ctx, t.history.Keys())
+}
+
+func (t *powerLossTest) runRound(ctx context.Context) error {
+	if err := errors.Join(t.cutPowerUnderLoad(ctx), ctx.Err()); err != nil {
+		return err
+	}
+	return t.check(ctx, t.keysOfRound())
 }
 
 // cutPowerUnderLoad returns when the cluster has recovered, and all clients have stopped.
