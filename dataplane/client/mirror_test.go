@@ -154,6 +154,16 @@ func TestMirrorDuringResync(t *testing.T) {
 	})
 }
 
+// endOfViews reads the views of a mirror, and returns the error with which they end.
+func endOfViews(ctx context.Context, m *client.Mirror) error {
+	for _, err := range m.Views(ctx) {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func TestMirrorEnds(t *testing.T) {
 	t.Parallel()
 	node := newFakeNode()
@@ -170,10 +180,8 @@ func TestMirrorEnds(t *testing.T) {
 		}
 
 		pass(time.Minute) // the context limits only the beginning
-		for _, err := range m.Views(ctx) {
-			if err != nil && !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("Views: got %v, want the context's error", err)
-			}
+		if err := endOfViews(ctx, m); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Views: got %v, want the context's error", err)
 		}
 		if m.Age() > 11*time.Second {
 			t.Errorf("the mirror is %v old, want it to continue", m.Age())
@@ -181,10 +189,8 @@ func TestMirrorEnds(t *testing.T) {
 
 		m.Close()
 		m.Close() // this Close has no effect
-		for _, err := range m.Views(t.Context()) {
-			if err != nil && !strings.Contains(err.Error(), "the mirror is closed") {
-				t.Errorf("after Close: got %v, want an error that says so", err)
-			}
+		if err := endOfViews(t.Context(), m); err == nil || !strings.Contains(err.Error(), "the mirror is closed") {
+			t.Errorf("after Close: got %v, want an error that says so", err)
 		}
 
 		network.CutBoth("client", "n1")

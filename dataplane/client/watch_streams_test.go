@@ -318,11 +318,9 @@ func TestWatchIsRejectedLater(t *testing.T) {
 		}
 		defer m.Close()
 
-		for v, err := range m.Views(t.Context()) {
-			var e *client.Error
-			if err != nil && (!errors.As(err, &e) || e.Status != 403) {
-				t.Errorf("got %v and view %v, want status 403", err, v)
-			}
+		err = endOfViews(t.Context(), m)
+		if e, ok := errors.AsType[*client.Error](err); !ok || e.Status != 403 {
+			t.Errorf("the views have ended with %v, want status 403", err)
 		}
 		if m.View() == nil {
 			t.Error("the mirror has lost its contents")

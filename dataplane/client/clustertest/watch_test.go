@@ -72,7 +72,10 @@ func TestWatch(t *testing.T) {
 	}
 
 	for e, err := range c.Watch(ctx, tag, client.FromCursor(cursor)) {
-		if err != nil || (e.Kind == client.EventDelete && e.Key == tag+"a") {
+		if err != nil {
+			t.Fatalf("the resumed watch has ended with %v, want the deletion", err)
+		}
+		if e.Kind == client.EventDelete && e.Key == tag+"a" {
 			break
 		}
 		if e.Kind != client.EventBookmark {
