@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
@@ -48,7 +49,12 @@ func (t *keyTest) roll(ctx context.Context, from, to release) error {
 	t.random.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
 
 	for _, m := range members {
-		replaceBinary(m, from.binaryOf(m), to.binaryOf(m))
+		position := slices.Index(m.Args, from.binaryOf(m))
+		if position < 0 {
+			return inconclusive("%s does not run the %s release: %q", m.Name, from.name, m.Args)
+		}
+		m.Args[position] = to.binaryOf(m)
+
 		if err := t.restart("restart with the "+to.name+" release", m, 30*time.Second); err != nil {
 			return err
 		}

@@ -236,15 +236,7 @@ func (u *upgrade) replace(ctx context.Context, m *cluster.Member, p *binary) err
 
 // install sets the binary for the next start of a member.
 func (u *upgrade) install(m *cluster.Member, p *binary) {
-	replaceBinary(m, u.old.path, p.path)
-	replaceBinary(m, u.new.path, p.path)
-}
-
-// replaceBinary makes the next start of a member use another binary, if it would use from.
-func replaceBinary(m *cluster.Member, from, to string) {
-	if i := slices.Index(m.Args, from); i >= 0 {
-		m.Args[i] = to
-	}
+	m.Args[slices.IndexFunc(m.Args, func(arg string) bool { return arg == u.old.path || arg == u.new.path })] = p.path
 }
 
 // maxElections is far more than a release needs to win one, because it has at least an even chance against the other.
