@@ -529,7 +529,8 @@ var findingCases = map[string]struct {
 		s.m.Restore = partition.Restore{Backup: "b-1", Partitions: 2, Phase: partition.RestoreWriting}
 	}, "critical restoring", []string{"2 partitions of backup b-1"}},
 	"backup in time": {func(s *scene) { s.backedUp(89*time.Minute, "") }, "", nil},
-	"backup overdue": {func(s *scene) { s.backedUp(91*time.Minute, "") }, "warning backup-overdue", []string{"b-1, from 91 min ago", "log of node n1"}},
+	"backup overdue": {func(s *scene) { s.backedUp(91*time.Minute, "") },
+		"warning backup-overdue", []string{"b-1, from 91 min ago", "log of node n1"}},
 	"backup seen by a server whose clock is ahead": {func(s *scene) {
 		s.backedUp(91*time.Minute, "")
 		s.clockOffset = 5 * day
@@ -762,7 +763,7 @@ func TestServedLeavesOutWhatFails(t *testing.T) {
 	}
 }
 
-// The command line and the console compute the ages of backups from that time.
+// The command line and the console compute the ages of backups from the cluster time.
 func TestStatusHasClusterTimeOnceItIsKnown(t *testing.T) {
 	t.Parallel()
 	s := healthyScene()

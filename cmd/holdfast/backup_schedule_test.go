@@ -1,0 +1,26 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+)
+
+func TestAgesOfBackupsIgnoreWrongClock(t *testing.T) {
+	t.Parallel()
+	now := time.Date(2027, 1, 3, 12, 0, 0, 0, time.UTC)
+	s := &status.Status{Time: now.Add(48 * time.Hour), Backups: &status.Backups{
+		Last:       &status.Backup{Name: "b-1", Time: now.Add(-time.Hour)},
+		Continuous: &status.ContinuousBackup{WindowFrom: now.Add(-time.Hour), NewestPoint: now.Add(-5 * time.Second)},
+	}}
+	s.Cluster.Time = now
+
+	if got, want := backupsText(s), "last b-1, 1h0m0s ago"; !strings.Contains(got, want) {
+		t.Errorf("got %q, want %q in it", got, want)
+	}
+	if got, want := windowText(s), "newest point 5s ago"; !strings.Contains(got, want) {
+		t.Errorf("got %q, want %q in it", got, want)
+	}
+}
