@@ -141,7 +141,7 @@ type message struct {
 	next       atomic.Pointer[message]
 	wakesCrowd bool         // more watches wait for next than there are tokens
 	sending    atomic.Int64 // the number of watches that are sending the message
-	sent       atomic.Int64 // the number of watches that have finished that
+	sent       atomic.Int64 // the number of watches that have finished sending it
 	queued     queuing
 }
 

@@ -80,7 +80,7 @@ func (g *group) isSending() bool {
 
 // shouldMerge reports whether the pending changes should wait, and share a message with later ones.
 func (g *group) shouldMerge() bool {
-	isBusy := g.isSending() || g.isWaking()
+	isBusy := g.isSending() || g.isWaking() // isSending comes first, because it must sample the progress every time
 	return isBusy && sizeOf(g.pending) < maxMergedBytes
 }
 
