@@ -181,6 +181,7 @@ func (k *kv) retry(
 	}
 	defer exit()
 
+	var previousErr error
 	for {
 		version := k.c.Map().Version // read before the attempt, so that waitToRetry misses no map
 		result, err := attempt(ctx, r)
@@ -193,9 +194,14 @@ func (k *kv) retry(
 		if mayBeApplied || isFinal {
 			return result, err
 		}
+
+		if ctx.Err() != nil { // the attempt may have been cut short, and then only the previous one names the cause
+			return Change{}, errors.Join(previousErr, err, ctx.Err())
+		}
 		if !k.c.waitToRetry(ctx, version) {
 			return Change{}, errors.Join(err, ctx.Err())
 		}
+		previousErr = err
 	}
 }
 

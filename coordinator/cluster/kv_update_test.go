@@ -403,6 +403,37 @@ func TestKVUpdateExplainsWhyItCannotRead(t *testing.T) {
 	})
 }
 
+// The deadlines fall into the pauses between the attempts, and into the attempts themselves.
+func TestKVTimeoutNamesItsCause(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newKVCluster(t, 3, partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 3})
+		_, others := w.roles()
+		w.kill(others[0])
+		if _, _, err := others[1].Get(t.Context(), "k"); err == nil {
+			t.Fatal("a read succeeded with two replicas, want an error")
+		}
+
+		want := cluster.ErrTooFewInSync.Error() // a forwarded error keeps only its text
+		for timeout := time.Second; timeout < 1200*time.Millisecond; timeout += 10 * time.Millisecond {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			var requests sync.WaitGroup
+			requests.Go(func() {
+				if _, _, err := others[1].Get(ctx, "k"); !strings.Contains(fmt.Sprint(err), want) {
+					t.Errorf("Get within %v: got %v, want an error with %q", timeout, err, want)
+				}
+			})
+			requests.Go(func() {
+				if err := others[1].Update(ctx, "k", addOne); !strings.Contains(fmt.Sprint(err), want) {
+					t.Errorf("Update within %v: got %v, want an error with %q", timeout, err, want)
+				}
+			})
+			requests.Wait()
+			cancel()
+		}
+	})
+}
+
 func TestKVUpdateNamesOldPrimary(t *testing.T) {
 	withOnePartition(t, func(t *testing.T, w *kvCluster, _ *kvServer, others []*kvServer) {
 		w.isOld.Store(true)
