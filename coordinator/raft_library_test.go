@@ -201,12 +201,12 @@ func TestLeaderCommitsAfterBlockedTransfers(t *testing.T) {
 func startWithSnapshots(t *testing.T, entries uint64) (g *coordinatortest.Group, waitForSnapshot func(id string)) {
 	t.Helper()
 	g = coordinatortest.New(t, 3)
-	stores := map[string]raft.SnapshotStore{}
+	var stores sync.Map // each member's raft.SnapshotStore, by its ID
 	g.Configure = func(c *coordinator.Config) {
 		c.SnapshotEntries = entries
 		c.Timings.RaftSnapshotInterval = time.Second
 		c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
-			stores[c.ID] = s.Snapshots
+			stores.Store(c.ID, s.Snapshots)
 			return s
 		}
 	}
@@ -215,7 +215,8 @@ func startWithSnapshots(t *testing.T, entries uint64) (g *coordinatortest.Group,
 
 	return g, func(id string) {
 		coordinatortest.Eventually(t, "a snapshot of "+id, func() bool {
-			list, _ := stores[id].List()
+			store, _ := stores.Load(id)
+			list, _ := store.(raft.SnapshotStore).List()
 			return len(list) > 0
 		})
 	}
