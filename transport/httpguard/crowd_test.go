@@ -1,15 +1,21 @@
 package httpguard
 
 import (
+	"bytes"
 	"crypto/tls"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"golang.org/x/net/http2/hpack"
 
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
@@ -218,4 +224,60 @@ func TestSmallReadsShareTurn(t *testing.T) {
 		}
 		<-l.pacer.turns
 	})
+}
+
+// Header compression lets a client send hundreds of requests, each of any size, within the bytes of one turn.
+func TestCompressedRequestsTakeTurns(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		cookie              string
+		wantLeast, wantMost int64
+	}{
+		"small headers": {"a", 10, 16},
+		"large headers": {strings.Repeat("a", 3000), 2, 7},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSecurePort(t, ConnLimits{MaxConns: 1000}, func(t *testing.T, p *securePort) {
+				c := p.dialHTTP2()
+				go io.Copy(io.Discard, c)
+				synctest.Wait()
+
+				var requests []byte
+				var block bytes.Buffer
+				encoder := hpack.NewEncoder(&block)
+				fields := []hpack.HeaderField{{Name: ":method", Value: "PUT"}, {Name: ":scheme", Value: "https"}, {Name: ":path", Value: "/"}}
+				fields = append(fields, slices.Repeat([]hpack.HeaderField{{Name: "cookie", Value: test.cookie}}, 4)...)
+				const count = 100
+				for i := range count {
+					block.Reset()
+					for _, field := range fields {
+						p.must(encoder.WriteField(field))
+					}
+					requests = append(requests, frame(frameHeaders, flagEndHeaders, 2*i+1, block.Bytes()...)...)
+				}
+
+				// The test takes all turns. The connection waits for one, and the test queues again behind it.
+				turns := p.listener.pacer.turns
+				for range cap(turns) {
+					turns <- struct{}{}
+				}
+				go c.Write(requests)
+				synctest.Wait()
+				go func() { turns <- struct{}{} }()
+				synctest.Wait()
+				<-turns
+				synctest.Wait()
+
+				if got := p.admitted.Load(); got < test.wantLeast || got > test.wantMost {
+					t.Errorf("one turn has started %d requests, want %d to %d", got, test.wantLeast, test.wantMost)
+				}
+
+				<-turns
+				synctest.Wait()
+				if got := p.admitted.Load(); got != count {
+					t.Errorf("with a free turn, %d requests have started, want %d", got, count)
+				}
+			})
+		})
+	}
 }

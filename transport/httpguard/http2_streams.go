@@ -15,6 +15,9 @@ const (
 	unsentResponseMemory = 24 << 10
 	// fieldMemory is the overhead of a header field beyond its text.
 	fieldMemory = 100
+	// streamQuantum is the memory of the streams that a connection may open in one turn, which is that of about 14
+	// ordinary requests. readQuantum alone would allow hundreds, because a compressed header can take a few bytes.
+	streamQuantum = 128 << 10
 
 	// handlerWait is how long a connection waits for its handlers to catch up, before it reads the next request.
 	handlerWait = 100 * time.Millisecond
@@ -65,6 +68,7 @@ type streamAccount struct {
 	shared   *streamLimit
 	conn     *limitedConn
 	progress chan struct{} // receives a token when a stream leaves pending
+	opened   int           // the memory of the streams opened in this turn; only the reading goroutine uses this field
 
 	// shared.mu guards the fields below.
 	bytes int // the sum of all charges
@@ -84,6 +88,12 @@ func (l *streamLimit) newAccount(conn *limitedConn) *streamAccount {
 // open charges a new stream whose header takes this many bytes. It returns false if the connection has been closed.
 func (a *streamAccount) open(headerBytes int) bool {
 	size := newStreamMemory + headerBytes
+	if a.opened >= streamQuantum {
+		a.conn.pace()
+		a.opened = 0
+	}
+	a.opened += size
+
 	l := a.shared
 	l.mu.Lock()
 	outrunsHandlers := len(a.pending) > 0 && l.bytes > l.limit/2

@@ -31,6 +31,7 @@ import (
 type securePort struct {
 	t        *testing.T
 	listener *Listener
+	admitted atomic.Int64 // the requests that have obtained a slot
 }
 
 func withSecurePort(t *testing.T, limits ConnLimits, test func(*testing.T, *securePort)) {
@@ -60,6 +61,7 @@ func withSecurePort(t *testing.T, limits ConnLimits, test func(*testing.T, *secu
 
 func (p *securePort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	Admit(w, r, func() {
+		p.admitted.Add(1)
 		if r.URL.Path == "/login" {
 			RequestConn(r.Context()).MarkAuthenticated()
 		}
