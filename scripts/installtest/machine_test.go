@@ -63,7 +63,9 @@ func startMachine(t *testing.T, debian string, n network, host int) machine {
 	cgroup, err := os.MkdirTemp(parent, "holdfast-test")
 	check(t, err)
 	check(t, os.Chmod(cgroup, 0o755))
-	t.Cleanup(func() { run(t, exec.Command("find", cgroup, "-type", "d", "-delete")) })
+	t.Cleanup(func() { // threads can remain in a cgroup for a moment after their process has exited
+		succeeds(t, func() *exec.Cmd { return exec.Command("find", cgroup, "-type", "d", "-delete") })
+	})
 
 	m.process = n.start(t, host, startSystemd, m.root, cgroup)
 	// Until systemd runs, a command would enter the test's own root, and might reach that machine's systemd.

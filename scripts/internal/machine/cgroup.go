@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,7 +10,9 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
+	"github.com/cenkalti/backoff/v5"
 	"github.com/prometheus/procfs"
 )
 
@@ -117,5 +120,17 @@ func (c *Cgroup) EvictCache() error {
 	return err
 }
 
-// Close removes the cgroup. Its processes must have exited.
-func (c *Cgroup) Close() error { return os.Remove(c.dir) }
+// Close removes the cgroup. Its processes must have been stopped. Linux can report the exit of a process before
+// all of its threads have left the cgroup, so Close waits up to 10 s for them.
+func (c *Cgroup) Close() error {
+	remove := func() (struct{}, error) {
+		err := os.Remove(c.dir)
+		if err != nil && !errors.Is(err, syscall.EBUSY) {
+			err = backoff.Permanent(err)
+		}
+		return struct{}{}, err
+	}
+	_, err := backoff.Retry(context.Background(), remove,
+		backoff.WithBackOff(backoff.NewConstantBackOff(10*time.Millisecond)), backoff.WithMaxElapsedTime(10*time.Second))
+	return err
+}

@@ -145,6 +145,27 @@ func TestMachinesAreARoundTripApart(t *testing.T) {
 	}
 }
 
+func TestCgroupCloseWaitsForExitingProcess(t *testing.T) {
+	t.Parallel()
+	cgroup, err := NewCgroup(16 << 20)
+	if errors.Is(err, ErrUnsupported) {
+		t.Skip(err)
+	}
+	must(t, err)
+
+	// The shell prints its line in the cgroup, and then takes a moment to exit.
+	command := append(cgroup.Command(), "sh", "-c", "echo; exec sleep 0.1")
+	process := exec.Command(command[0], command[1:]...)
+	out, err := process.StdoutPipe()
+	must(t, err)
+	must(t, process.Start())
+	defer process.Wait()
+	_, err = out.Read(make([]byte, 1))
+	must(t, err)
+
+	must(t, cgroup.Close())
+}
+
 func TestCgroupV2(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()
