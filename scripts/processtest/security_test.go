@@ -346,13 +346,18 @@ func revokeStolenKey(t *testing.T, c *processes.Cluster, stolen *certs.Store) {
 		links[i] = transport.TCP().Dial(m.Peer, transport.Options{Certificates: stolen, Handshake: handshakeToCoordinator("n9")})
 		defer links[i].Close()
 		waitUntil(t, 10*time.Second, "the stolen key opens a connection", links[i].Err)
-		waitUntil(t, 10*time.Second, "messages are sent", func() error {
-			return errors.Join(links[i].Send(protocol.Encode(protocol.RBACPolicyVersion{Version: 1 << 60})),
-				links[i].Send(protocol.Encode(protocol.Heartbeat{Report: protocol.Report{MapVersion: 1 << 40, MapHistory: 5}})))
-		})
 	}
 
+	// Only a leader acts on a heartbeat, and there may be none at the moment. So the thief repeats it, as a node does.
+	policy := protocol.RBACPolicyVersion{Version: 1 << 60}
+	heartbeat := protocol.Heartbeat{Report: protocol.Report{MapVersion: 1 << 40, MapHistory: 5}}
 	waitUntil(t, 10*time.Second, "the map is frozen", func() error {
+		for _, link := range links {
+			if err := errors.Join(link.Send(protocol.Encode(policy)), link.Send(protocol.Encode(heartbeat))); err != nil {
+				return err
+			}
+		}
+
 		var m struct{ Frozen bool }
 		if err := c.Coordinators[0].Get(t.Context(), "/v1/recover-map", &m); err != nil || m.Frozen {
 			return err
