@@ -76,9 +76,7 @@ func testDev(t *testing.T, image unpackedImage) {
 	}
 
 	// The addresses that the servers advertise lead nowhere from here.
-	binary := filepath.Join(image.root, "bin/holdfast")
-	succeeds(t, func() *exec.Cmd { return n.shell(`"$1" status --server "$2"`, binary, server) }) // it fails during an election
-	run(t, n.shell(`export HOLDFAST_SERVER=$2; "$1" moves pause; "$1" moves`, binary, server))
+	run(t, n.shell(`export HOLDFAST_SERVER=$2; "$1" status; "$1" moves pause; "$1" moves`, filepath.Join(image.root, "bin/holdfast"), server))
 	if conn, err := n.dial(address(1) + ":7071"); err == nil {
 		conn.Close()
 		t.Error("a peer port is open")

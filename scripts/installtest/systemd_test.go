@@ -29,8 +29,7 @@ func TestInstallationWithSystemd(t *testing.T) {
 	admin := site.admin
 	machines := site.takeTenSteps(t)
 
-	succeeds(t, func() *exec.Cmd { return admin.shell("holdfast status") })
-	run(t, admin.shell("holdfast put greeting hello"))
+	run(t, admin.shell("holdfast status; holdfast put greeting hello"))
 	check(t, admin.prints("holdfast get greeting --server 10.0.0.3:7070", "hello"))
 	for _, m := range machines {
 		check(t, m.prints("systemd-analyze verify holdfast-coordinator.service holdfast-node.service 2>&1", ""))
@@ -135,8 +134,7 @@ func (m machine) wantError(t *testing.T, script, want string) {
 
 func checkCommandsOnServer(t *testing.T, m machine) {
 	t.Helper()
-	succeeds(t, func() *exec.Cmd { return m.shell("holdfast status") })
-	run(t, m.shell("holdfast bundle install shop-n1.tar"))
+	run(t, m.shell("holdfast status; holdfast bundle install shop-n1.tar"))
 	m.wantError(t, "setpriv --reuid 65534 --regid 65534 --clear-groups holdfast status", "run the command as root")
 	m.wantError(t, "holdfast get greeting", "requires a token")
 	check(t, m.prints("find /etc/holdfast -type f -printf '%u %m\\n' | sort | uniq -c | xargs",
