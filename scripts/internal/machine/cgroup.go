@@ -12,8 +12,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
 	"github.com/prometheus/procfs"
+
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // cgroupFiles are the names of the memory controller's files in one version of cgroups.
@@ -123,14 +124,7 @@ func (c *Cgroup) EvictCache() error {
 // Close removes the cgroup. Its processes must have been stopped. Linux can report the exit of a process before
 // all of its threads have left the cgroup, so Close waits up to 10 s for them.
 func (c *Cgroup) Close() error {
-	remove := func() (struct{}, error) {
-		err := os.Remove(c.dir)
-		if err != nil && !errors.Is(err, syscall.EBUSY) {
-			err = backoff.Permanent(err)
-		}
-		return struct{}{}, err
-	}
-	_, err := backoff.Retry(context.Background(), remove,
-		backoff.WithBackOff(backoff.NewConstantBackOff(10*time.Millisecond)), backoff.WithMaxElapsedTime(10*time.Second))
-	return err
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	return wait.Until(ctx, "the cgroup is removed", func(context.Context) error { return os.Remove(c.dir) })
 }
