@@ -82,33 +82,14 @@ func (c *Cluster) Start(ctx context.Context) error {
 }
 
 func (c *Cluster) startCoordinator(ctx context.Context, a Addresses) error {
-	host := c.cfg.Layout.Host
-	registry := c.cfg.NewRegistry()
-	nodes := len(c.cfg.Layout.Nodes)
-	certificates, err := c.openCertificates(certs.Coordinator, a.Name, registry)
+	config := c.coordinatorConfig(a)
+	certificates, err := c.openCertificates(certs.Coordinator, a.Name, config.Registerer)
 	if err != nil {
 		return err
 	}
+	config.Certificates = certificates
 
-	running, err := coordinator.Start(ctx, coordinator.Config{
-		ID:             a.Name,
-		DataDir:        filepath.Join(c.cfg.Dir, a.Name),
-		PeerAddr:       a.Peer,
-		InitialCluster: c.cfg.Layout.initialCluster(),
-		Settings:       partition.Settings{ReplicationFactor: min(replicationFactor, nodes), ExpectNodes: nodes},
-		Certificates:   certificates,
-		Registerer:     registry,
-		Gatherer:       registry,
-		Logger:         c.cfg.Logger,
-
-		HTTPAddr:          host.listenAddr(portOf(a.HTTP)),
-		AdvertiseHTTPAddr: a.HTTP,
-		AllowedHosts:      host.allowedNames(),
-		Insecure:          host.IsExposed() && !c.cfg.Secure,
-
-		// The shorter timeout speeds up the first election.
-		Timings: coordinator.Timings{LeaderTimeout: coordinator.DedicatedLeaderTimeout},
-	})
+	running, err := coordinator.Start(ctx, config)
 	if err != nil {
 		return fmt.Errorf("coordinator %s: %w", a.Name, err)
 	}
@@ -121,6 +102,28 @@ func (c *Cluster) startCoordinator(ctx context.Context, a Addresses) error {
 	}
 	c.coordinators = append(c.coordinators, server{name: a.Name, close: closeCoordinator})
 	return nil
+}
+
+// coordinatorConfig keeps the default leader timeout, because the coordinators share their process with the nodes.
+func (c *Cluster) coordinatorConfig(a Addresses) coordinator.Config {
+	host := c.cfg.Layout.Host
+	registry := c.cfg.NewRegistry()
+	nodes := len(c.cfg.Layout.Nodes)
+	return coordinator.Config{
+		ID:             a.Name,
+		DataDir:        filepath.Join(c.cfg.Dir, a.Name),
+		PeerAddr:       a.Peer,
+		InitialCluster: c.cfg.Layout.initialCluster(),
+		Settings:       partition.Settings{ReplicationFactor: min(replicationFactor, nodes), ExpectNodes: nodes},
+		Registerer:     registry,
+		Gatherer:       registry,
+		Logger:         c.cfg.Logger,
+
+		HTTPAddr:          host.listenAddr(portOf(a.HTTP)),
+		AdvertiseHTTPAddr: a.HTTP,
+		AllowedHosts:      host.allowedNames(),
+		Insecure:          host.IsExposed() && !c.cfg.Secure,
+	}
 }
 
 // startNodes starts all nodes concurrently, because each waits for the others.

@@ -24,6 +24,20 @@ func TestNodesShareMemoryLimit(t *testing.T) {
 	}
 }
 
+// With the timeout of a dedicated coordinator, a stall of the shared process for half a second deposes the leader.
+func TestCoordinatorsKeepDefaultLeaderTimeout(t *testing.T) {
+	t.Parallel()
+	layout, err := LoadLayout(t.TempDir(), 1, 20000)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	c := New(Config{Layout: layout, NewRegistry: prometheus.NewRegistry})
+	if got := c.coordinatorConfig(layout.Coordinators[0]).Timings.LeaderTimeout; got != 0 {
+		t.Errorf("got a leader timeout of %v, want the default", got)
+	}
+}
+
 func TestDiskReserveIsSmallerOnSmallDisk(t *testing.T) {
 	t.Parallel()
 	for free, want := range map[int64]int64{100 << 30: 512 << 20, 2 << 30: 512 << 20, 400 << 20: 25 << 20} {
