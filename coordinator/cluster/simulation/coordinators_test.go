@@ -280,8 +280,7 @@ func (c *coordinators) restore(rng randSource) {
 	c.leader = nil
 	c.elect(rng)
 	for _, l := range c.links {
-		l.follows = false
-		l.deliver(nil)
+		l.breakConnection()
 	}
 
 	c.applyLocked(state.ReportRestore{LastEntry: last})

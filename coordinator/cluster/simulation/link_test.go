@@ -88,6 +88,7 @@ type link struct {
 	// coordinators.mu guards the fields below.
 	follows bool
 	stamp   partition.Stamp // the client has the map with this stamp
+	breaks  int             // the number of breaks in toClient; until the client has reconnected, nothing that it sends arrives
 }
 
 // fault is the end of a link's fault, in ns.
@@ -136,6 +137,9 @@ func (l *link) run(rng randSource) {
 		}
 		l.handler.Down(l, transport.ErrBroken)
 		pause(rng.upTo(3 * time.Millisecond))
+		c.mu.Lock()
+		l.breaks--
+		c.mu.Unlock()
 		l.handler.Up(l)
 	}
 }
@@ -157,11 +161,30 @@ func (l *link) deliver(body []byte) {
 	}
 }
 
+// breakConnection ends the connection at the coordinator. The client notices that only after the messages that are
+// still on their way. The caller holds coordinators.mu.
+func (l *link) breakConnection() {
+	l.follows = false
+	l.breaks++
+	if len(l.toClient) == cap(l.toClient) {
+		<-l.toClient // unlike a message, the break must not be lost
+	}
+	l.deliver(nil)
+}
+
+// losesRequests reports whether a message of the client would be lost now.
+func (l *link) losesRequests() bool {
+	c := l.p.w.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return l.breaks > 0 || l.requestsLost.remaining() > 0
+}
+
 func (l *link) Send(body []byte) error {
 	if l.isClosed() {
 		return transport.ErrDown
 	}
-	if l.requestsLost.remaining() == 0 {
+	if !l.losesRequests() {
 		l.p.w.c.message(l, slices.Clone(body))
 	}
 	return nil
@@ -184,7 +207,7 @@ func (l *link) Call(body []byte, timeout time.Duration, done func(reply []byte, 
 	timer := time.AfterFunc(timeout+rng.upTo(time.Millisecond), func() { done(nil, transport.ErrTimeout) })
 	go func() {
 		pause(rng.upTo(5 * time.Millisecond))
-		if l.isClosed() || l.requestsLost.remaining() > 0 {
+		if l.isClosed() || l.losesRequests() {
 			return
 		}
 

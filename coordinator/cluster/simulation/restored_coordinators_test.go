@@ -67,6 +67,43 @@ func TestCopiesReportedToRestoredCoordinators(t *testing.T) {
 	}
 }
 
+// A restore ends the coordinators' connections. The requests of a server that has not noticed this yet reach nobody,
+// as they would over TCP.
+func TestRestoreBreaksConnections(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, kind{hasStores: true}, seed(rand.Uint32()), 1, 1)
+		rng := w.seed.newRand("test")
+		w.calm.Store(true)
+		defer w.begin()()
+		pause(time.Second)
+		w.noOperator.Store(true)
+		w.c.backUp()
+
+		// The server keeps repeating its report, because it gets no reply.
+		p := w.process(w.c.currentMap().Partitions[0].Primary)
+		w.disturbLinks(p, func(l *link) { l.repliesLost.last(time.Minute) })
+		w.c.restore(rng)
+		pause(20 * time.Second)
+		w.disturbLinks(p, func(l *link) { l.mapsHeld.last(9 * time.Second) })
+		if _, done := w.c.recoverMap(rng); !done {
+			t.Fatal("the map was not recovered")
+		}
+
+		w.c.backUp()
+		w.c.restore(rng)
+		pause(8 * time.Second)
+		if w.c.reliesOn(p.id, p.disk.store, 0) {
+			t.Fatal("a report has arrived over a broken connection")
+		}
+
+		pause(30 * time.Second)
+		if !w.c.reliesOn(p.id, p.disk.store, 0) {
+			t.Error("no report has arrived after the server has reconnected")
+		}
+	})
+}
+
 // moveAway moves partition 0 from a node.
 func (w *world) moveAway(from partition.NodeID) {
 	for _, to := range w.nodes() {
