@@ -162,7 +162,11 @@ func (c *coordinators) message(from *link, body []byte) {
 		rng := c.seed.newRand("hints", from.name, m.To.Node, first.Partition)
 		for _, to := range c.links {
 			if to.to == from.to && to.client == m.To && !rng.oneIn(20) {
-				time.AfterFunc(rng.upTo(time.Millisecond), func() { to.deliver(body) })
+				time.AfterFunc(rng.upTo(time.Millisecond), func() {
+					c.mu.Lock()
+					defer c.mu.Unlock()
+					to.deliver(body)
+				})
 			}
 		}
 	}

@@ -86,9 +86,9 @@ type link struct {
 	mapsHeld, requestsLost, repliesLost, repliesLate fault
 
 	// coordinators.mu guards the fields below.
-	follows bool
-	stamp   partition.Stamp // the client has the map with this stamp
-	breaks  int             // the number of breaks in toClient; until the client has reconnected, nothing that it sends arrives
+	follows  bool
+	stamp    partition.Stamp // the client has the map with this stamp
+	isBroken bool            // the coordinator has ended the connection, and the client has not reconnected yet
 }
 
 // fault is the end of a link's fault, in ns.
@@ -138,7 +138,7 @@ func (l *link) run(rng randSource) {
 		l.handler.Down(l, transport.ErrBroken)
 		pause(rng.upTo(3 * time.Millisecond))
 		c.mu.Lock()
-		l.breaks--
+		l.isBroken = false
 		c.mu.Unlock()
 		l.handler.Up(l)
 	}
@@ -153,11 +153,11 @@ func (l *link) isClosed() bool {
 	}
 }
 
-// deliver queues a message to the client.
+// deliver queues a message to the client, or loses it as a connection does whose buffer is full. The last slot is
+// reserved for breakConnection. The caller holds coordinators.mu.
 func (l *link) deliver(body []byte) {
-	select {
-	case l.toClient <- body:
-	default: // the message is lost, as on a connection whose buffer is full
+	if len(l.toClient) < cap(l.toClient)-1 {
+		l.toClient <- body
 	}
 }
 
@@ -165,11 +165,10 @@ func (l *link) deliver(body []byte) {
 // still on their way. The caller holds coordinators.mu.
 func (l *link) breakConnection() {
 	l.follows = false
-	l.breaks++
-	if len(l.toClient) == cap(l.toClient) {
-		<-l.toClient // unlike a message, the break must not be lost
+	if !l.isBroken {
+		l.isBroken = true
+		l.toClient <- nil
 	}
-	l.deliver(nil)
 }
 
 // losesRequests reports whether a message of the client would be lost now.
@@ -177,7 +176,7 @@ func (l *link) losesRequests() bool {
 	c := l.p.w.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return l.breaks > 0 || l.requestsLost.remaining() > 0
+	return l.isBroken || l.requestsLost.remaining() > 0
 }
 
 func (l *link) Send(body []byte) error {

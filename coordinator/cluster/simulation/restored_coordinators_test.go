@@ -90,6 +90,7 @@ func TestRestoreBreaksConnections(t *testing.T) {
 			t.Fatal("the map was not recovered")
 		}
 
+		// The second break waits behind the held maps, so the server does not notice it yet.
 		w.c.backUp()
 		w.c.restore(rng)
 		pause(8 * time.Second)
@@ -100,6 +101,42 @@ func TestRestoreBreaksConnections(t *testing.T) {
 		pause(30 * time.Second)
 		if !w.c.reliesOn(p.id, p.disk.store, 0) {
 			t.Error("no report has arrived after the server has reconnected")
+		}
+	})
+}
+
+// A server reconnects even if its connection breaks repeatedly while its queue of messages is full.
+func TestServerReconnectsAfterFullQueue(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, kind{hasStores: true}, seed(rand.Uint32()), 1, 1)
+		rng := w.seed.newRand("test")
+		w.calm.Store(true)
+		defer w.begin()()
+		pause(time.Second)
+		w.noOperator.Store(true)
+
+		// The keepalives fill the queue behind the first break.
+		p := w.process(w.c.currentMap().Partitions[0].Primary)
+		w.disturbLinks(p, func(l *link) { l.mapsHeld.last(6 * time.Minute) })
+		pause(time.Second)
+		w.c.backUp()
+		w.c.restore(rng)
+		pause(5 * time.Minute)
+
+		w.c.mu.Lock()
+		for _, l := range w.c.links {
+			for range cap(l.toClient) {
+				l.breakConnection()
+			}
+		}
+		w.c.mu.Unlock()
+		pause(2 * time.Minute)
+
+		for _, l := range p.links {
+			if !l.isClosed() && l.losesRequests() {
+				t.Errorf("%s has not reconnected", l.name)
+			}
 		}
 	})
 }
