@@ -13,6 +13,9 @@ func (c *Coordinator) TransferLeadership(ctx context.Context) { c.member.Transfe
 // Term returns the coordinator's Raft term.
 func (c *Coordinator) Term() uint64 { return c.member.Term() }
 
+// Voters returns the IDs of the voting members, as this coordinator knows them.
+func (c *Coordinator) Voters() []string { return c.member.Members().Voting().IDs() }
+
 // ConfirmTerm makes the check on which the renewal of every lease depends.
 func (c *Coordinator) ConfirmTerm(ctx context.Context, term uint64) bool {
 	return c.member.ConfirmTerm(ctx, term)

@@ -2,6 +2,8 @@ package coordinator_test
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -15,12 +17,13 @@ import (
 // term decreases. It believes nothing that the library reports about itself. Instead it watches every write to the
 // members' stores, and derives from them who leads and what is committed.
 type raftChecker struct {
-	t       *testing.T
-	members int
+	t             *testing.T
+	initialVoters []string
 
 	mu         sync.Mutex
-	terms      map[string]uint64 // the stored term of each member
-	leaders    map[uint64]string // the leader of each term, which is the first member to store an entry of it
+	terms      map[string]uint64   // the stored term of each member
+	leaders    map[uint64]string   // the leader of each term, which is the first member to store an entry of it
+	newest     map[uint64]position // the last entry that the leader of each term has created
 	entries    map[position]*loggedEntry
 	committed  []position        // the committed entries, by index
 	commitTerm []uint64          // the term in which each of them was committed
@@ -36,21 +39,34 @@ type loggedEntry struct {
 	content  string
 	previous position
 	holders  map[string]bool // the members that stored it while they were in its term
+	voters   []string        // the voters of the last configuration up to this entry
+}
+
+// isHeldByMajority reports whether more than half of some voters have stored the entry.
+func (e *loggedEntry) isHeldByMajority(voters []string) bool {
+	holders := 0
+	for _, id := range voters {
+		if e.holders[id] {
+			holders++
+		}
+	}
+	return holders > len(voters)/2
 }
 
 // firstEntry is the configuration that all members write before Raft starts.
 var firstEntry = position{index: 1, term: 1}
 
-func newRaftChecker(t *testing.T, members int) *raftChecker {
+func newRaftChecker(t *testing.T, initialVoters []string) *raftChecker {
 	return &raftChecker{
-		t:          t,
-		members:    members,
-		terms:      map[string]uint64{},
-		leaders:    map[uint64]string{},
-		entries:    map[position]*loggedEntry{},
-		committed:  []position{{}, firstEntry},
-		commitTerm: []uint64{0, firstEntry.term},
-		histories:  map[uint64]uint64{},
+		t:             t,
+		initialVoters: initialVoters,
+		newest:        map[uint64]position{},
+		terms:         map[string]uint64{},
+		leaders:       map[uint64]string{},
+		entries:       map[position]*loggedEntry{},
+		committed:     []position{{}, firstEntry},
+		commitTerm:    []uint64{0, firstEntry.term},
+		histories:     map[uint64]uint64{},
 	}
 }
 
@@ -75,17 +91,30 @@ func (c *raftChecker) storedTerm(id string, term uint64) {
 	c.terms[id] = term
 }
 
+// emptied records that a member has lost its data directory.
+func (c *raftChecker) emptied(id string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.terms, id)
+}
+
 func (c *raftChecker) storedEntry(id string, l *raft.Log, previous position) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	at := position{index: l.Index, term: l.Term}
+	if at == firstEntry {
+		return // a new member receives it from the leader
+	}
+
 	content := fmt.Sprintf("%v %x of %v", l.Type, l.Data, l.AppendedAt.UnixNano())
 	entry := c.entries[at]
 	if entry == nil {
 		c.createdEntry(id, at, previous)
 		entry = &loggedEntry{content: content, previous: previous, holders: map[string]bool{}}
+		entry.voters = c.votersAfter(previous, l)
 		c.entries[at] = entry
+		c.newest[at.term] = at
 	}
 
 	// If all copies of an entry agree on their predecessor, then the logs are equal up to that entry.
@@ -99,8 +128,49 @@ func (c *raftChecker) storedEntry(id string, l *raft.Log, previous position) {
 	if c.terms[id] == at.term {
 		entry.holders[id] = true
 	}
-	if len(entry.holders) > c.members/2 {
-		c.commit(at)
+	c.commitHeldEntries(at)
+}
+
+// votersAfter returns the voters once an entry is appended to the log that ends with previous.
+func (c *raftChecker) votersAfter(previous position, l *raft.Log) (voters []string) {
+	if l.Type != raft.LogConfiguration {
+		return c.votersAt(previous)
+	}
+
+	for _, server := range raft.DecodeConfiguration(l.Data).Servers {
+		if server.Suffrage == raft.Voter {
+			id, _, _ := strings.Cut(string(server.ID), "/") // the ID of the data directory follows
+			voters = append(voters, id)
+		}
+	}
+	slices.Sort(voters)
+	return voters
+}
+
+func (c *raftChecker) votersAt(at position) []string {
+	if entry := c.entries[at]; entry != nil {
+		return entry.voters
+	}
+	return c.initialVoters
+}
+
+// committedVoters returns the voters of the last committed configuration.
+func (c *raftChecker) committedVoters() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.votersAt(c.committed[len(c.committed)-1])
+}
+
+// commitHeldEntries commits the last entry of a term, up to last, that a majority has stored. A leader uses a
+// configuration as soon as it has appended it, so a majority of that one commits earlier entries too (Ongaro, 2014,
+// section 4.1).
+func (c *raftChecker) commitHeldEntries(last position) {
+	leadersVoters := c.votersAt(c.newest[last.term])
+	for at := last; at.term == last.term && at.index >= uint64(len(c.committed)); at = c.entries[at].previous {
+		if entry := c.entries[at]; entry.isHeldByMajority(entry.voters) || entry.isHeldByMajority(leadersVoters) {
+			c.commit(at)
+			return
+		}
 	}
 }
 

@@ -1,7 +1,9 @@
 package coordinator_test
 
 import (
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -263,5 +265,113 @@ func TestFollowerCatchesUpFromLongStaleLog(t *testing.T) {
 
 		g.Heal()
 		waitForVersion(t, old, version)
+	})
+}
+
+// startWithLateSnapshot starts three coordinators, one of which catches up from the second copy of a snapshot while
+// the first copy stays in the network.
+func startWithLateSnapshot(t *testing.T) (g *growingGroup, late string, snapshots *lateSnapshots) {
+	t.Helper()
+	var hasHeld atomic.Bool
+	snapshots = &lateSnapshots{shouldHold: func() bool { return !hasHeld.Swap(true) }}
+
+	g = &growingGroup{Group: coordinatortest.New(t, 3), t: t}
+	initial := g.Config("c1").InitialCluster
+	g.Configure = func(c *coordinator.Config) {
+		c.InitialCluster = initial
+		c.Network = snapshots.network(g.Network.Host(c.ID))
+		c.SnapshotEntries = 64
+		c.Timings.RaftSnapshotInterval = time.Second
+	}
+	g.Start()
+	waitSameCluster(t, g.Group)
+	leader := g.Leader()
+	late = others(g.Group, leader.ID())[0]
+
+	isolate(g.Group, late)
+	version := commitCommands(t, leader, 70)
+	<-time.After(3 * time.Second) // the leader takes a snapshot, and compacts its log
+	g.Heal()
+	waitForVersion(t, g.Coordinator(late), version)
+	return g, late, snapshots
+}
+
+// A snapshot arrives after its repetition, and after a coordinator was replaced. The follower must keep the present
+// members, or the group cannot elect a leader although a majority runs.
+func TestLateSnapshotKeepsMembers(t *testing.T) {
+	t.Parallel()
+	for name, commands := range map[string]int{
+		"the follower has the same snapshot": 1,
+		"the follower has a later snapshot":  200,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				g, late, snapshots := startWithLateSnapshot(t)
+				leader := g.Leader()
+				replaced := others(g.Group, leader.ID())[1]
+
+				g.add("c4")
+				g.remove(replaced)
+				version := commitCommands(t, leader, commands)
+				<-time.After(3 * time.Second) // all members take a snapshot, if one is due
+
+				if snapshots.deliver() != 1 {
+					t.Fatal("the set-up failed: no snapshot was held")
+				}
+				<-time.After(10 * time.Second)
+				if got := g.Coordinator(late).Map().Version; got != version {
+					t.Errorf("%s went back from map version %d to %d", late, version, got)
+				}
+				if got, want := g.Coordinator(late).Voters(), leader.Voters(); !slices.Equal(got, want) {
+					t.Errorf("%s has the voters %v, want %v", late, got, want)
+				}
+
+				waitForVersion(t, g.Coordinator(late), commitCommands(t, leader, 1))
+				isolate(g.Group, leader.ID())
+				waitForLeader(t, g.Group, time.Minute, others(g.Group, leader.ID()))
+			})
+		})
+	}
+}
+
+// A member misses the replacement of a coordinator, and returns after the leader has died. The newcomer has the longer
+// log, so the member must vote for a candidate that it has never heard of.
+func TestMemberVotesForUnknownNewcomer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startGrowingGroup(t, 3)
+		leader := g.Leader().ID()
+		absent := others(g.Group, leader)[0]
+		replaced := others(g.Group, leader)[1]
+
+		g.Stop(absent)
+		g.add("c4")
+		g.remove(replaced)
+
+		isolate(g.Group, leader)
+		g.Start(absent)
+		waitForLeader(t, g.Group, time.Minute, []string{absent, "c4"})
+		waitForVersion(t, g.Coordinator(absent), commitCommands(t, g.Coordinator("c4"), 1))
+	})
+}
+
+// The leader's machine stops in the middle of a snapshot, so the connection stays open. The follower must still vote.
+func TestIncompleteSnapshotBlocksNoElection(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, _, snapshots := startWithLateSnapshot(t)
+		leader := g.Leader().ID()
+
+		held := snapshots.held[0]
+		defer held.Conn.Close()
+		_ = held.SetDeadline(time.Time{})
+		if _, err := held.Conn.Write(held.request[:len(held.request)-1]); err != nil {
+			t.Fatal(err)
+		}
+		<-time.After(time.Millisecond)
+
+		isolate(g.Group, leader)
+		waitForLeader(t, g.Group, time.Minute, others(g.Group, leader))
 	})
 }

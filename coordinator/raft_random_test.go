@@ -2,12 +2,17 @@ package coordinator_test
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,11 +21,13 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // Real coordinators, with the real Raft library, keep Raft's promises under random faults of links and disks,
-// leadership transfers and restarts. Whenever the faults end, all members apply a new command.
+// late snapshots, leadership transfers and restarts, while an operator adds, removes and replaces members. Whenever
+// the faults end, all members apply a new command, and a bare majority of them can elect a leader.
 //
 // HOLDFAST_TEST_SCHEDULES sets the number of schedules. A schedule cannot be replayed, because the library draws its
 // own random timeouts. To study a failure, run many schedules with HOLDFAST_TEST_LOG=1.
@@ -45,30 +52,51 @@ func TestRaftUnderRandomFaults(t *testing.T) {
 
 // raftSchedule is one run of TestRaftUnderRandomFaults.
 type raftSchedule struct {
-	t       *testing.T
-	group   *coordinatortest.Group
-	checker *raftChecker
-	calls   sync.WaitGroup // the requests that run beside the faults
+	t         *testing.T
+	group     *coordinatortest.Group
+	checker   *raftChecker
+	snapshots lateSnapshots
+	hasFaults atomic.Bool
+	calls     sync.WaitGroup // the requests that run beside the faults
+
+	change  *memberChange // the operator's current command, or nil
+	changes int           // the number of completed changes
+	lastID  int           // the number in the ID of the newest coordinator
+}
+
+// memberChange is a command that adds, removes or replaces a coordinator. The operator repeats it until it succeeds.
+type memberChange struct {
+	action, id string
+	isRunning  atomic.Bool
+	isDone     bool // only the running attempt may use this field and the next
+	lastError  string
 }
 
 func runRaftSchedule(t *testing.T, members int) {
 	const rounds, roundLength = 3, 20 * time.Second
-	s := &raftSchedule{
-		t:       t,
-		group:   coordinatortest.New(t, members),
-		checker: newRaftChecker(t, members),
-	}
+	s := &raftSchedule{t: t, group: coordinatortest.New(t, members), lastID: members}
+	s.checker = newRaftChecker(t, slices.Clone(s.group.IDs))
+	s.snapshots.shouldHold = func() bool { return s.hasFaults.Load() && rand.IntN(3) == 0 }
+
+	initialCluster := s.group.Config("c1").InitialCluster
 	snapshotEntries := pick[uint64](4, 16, 4096)
 	s.group.Configure = func(c *coordinator.Config) {
+		c.InitialCluster = initialCluster
+		c.Network = s.snapshots.network(s.group.Network.Host(c.ID))
 		c.SnapshotEntries = snapshotEntries
 		c.Timings.RaftSnapshotInterval = time.Second
 		s.checker.watch(c)
 	}
 	s.group.Start()
 	waitSameCluster(t, s.group)
-	defer s.calls.Wait()
+	defer func() {
+		s.calls.Wait()
+		s.snapshots.deliver()
+		<-time.After(10 * time.Second) // the deliveries end meanwhile
+	}()
 
 	for range rounds {
+		s.hasFaults.Store(true)
 		write := pick(3*time.Millisecond, 30*time.Millisecond, slowWrite)
 		for _, id := range s.group.IDs {
 			s.group.Disk(id).SlowDown(write)
@@ -77,14 +105,17 @@ func runRaftSchedule(t *testing.T, members int) {
 		for end := time.Now().Add(roundLength); time.Now().Before(end) && !t.Failed(); {
 			s.injectFault(write)
 			s.sendRequests()
+			s.continueChange()
 			<-time.After(rand.N(400 * time.Millisecond))
 			s.checkMaps()
 		}
 		s.endFaults()
+		s.checkBareMajority()
+		s.checkAllMembers()
 	}
 
 	_, leaders, committed := s.checker.progress()
-	t.Logf("%d leaders, %d committed entries", leaders, committed)
+	t.Logf("%d leaders, %d committed entries, %d changes of the members", leaders, committed, s.changes)
 }
 
 func pick[T any](choices ...T) T { return choices[rand.IntN(len(choices))] }
@@ -115,6 +146,10 @@ func (s *raftSchedule) injectFault(write time.Duration) {
 		}
 	case n < 57:
 		s.restart(a, write)
+	case n < 59:
+		s.snapshots.deliver()
+	case n < 62:
+		s.beginChange(a)
 	default:
 		g.Network.Heal(a, b)
 		g.Network.Delay(a, b, rand.N(2*time.Millisecond))
@@ -125,9 +160,7 @@ func (s *raftSchedule) injectFault(write time.Duration) {
 // restart stops and starts a coordinator. Half of the stops are crashes, which can end a series of writes anywhere.
 func (s *raftSchedule) restart(id string, write time.Duration) {
 	disk := s.group.Disk(id)
-	if err := s.group.Coordinator(id).Err(); err != nil {
-		s.t.Errorf("%s stopped by itself: %v", id, err)
-	}
+	s.checkRuns(s.group.Coordinator(id))
 
 	if isCrash := rand.IntN(2) == 0; isCrash {
 		disk.Fail()
@@ -139,6 +172,94 @@ func (s *raftSchedule) restart(id string, write time.Duration) {
 
 	s.group.Start(id)
 	disk.SlowDown(write)
+}
+
+// checkRuns fails the test if a coordinator has stopped by itself, unless the operator is removing it.
+func (s *raftSchedule) checkRuns(c *coordinator.Coordinator) {
+	isLeaving := s.change != nil && s.change.action == "remove" && s.change.id == c.ID()
+	isRemoved := isLeaving && errors.Is(c.Err(), coordinator.ErrRemoved)
+	if err := c.Err(); err != nil && !isRemoved {
+		s.t.Fatalf("%s stopped by itself: %v", c.ID(), err)
+	}
+}
+
+// beginChange adds a coordinator, or removes or replaces the given one. The group keeps three to five members.
+func (s *raftSchedule) beginChange(id string) {
+	g := s.group
+	if s.change != nil {
+		return
+	}
+
+	switch action := pick("add", "remove", "replace"); {
+	case action == "add" && len(g.IDs) < 5:
+		s.lastID++
+		id = fmt.Sprint("c", s.lastID)
+		g.IDs = append(g.IDs, id)
+		g.Start(id)
+		s.change = &memberChange{action: "add", id: id}
+	case action == "remove" && len(g.IDs) > 3:
+		s.change = &memberChange{action: "remove", id: id}
+	default:
+		s.beginReplacement(id)
+	}
+}
+
+// beginReplacement restarts a coordinator with an empty directory.
+func (s *raftSchedule) beginReplacement(id string) {
+	s.stop(id)
+	s.group.RemoveDataDir(id)
+	s.checker.emptied(id)
+	s.group.Start(id)
+	s.change = &memberChange{action: "replace", id: id}
+}
+
+func (s *raftSchedule) stop(id string) {
+	s.checkRuns(s.group.Coordinator(id))
+	s.group.Disk(id).Repair()
+	s.group.Stop(id)
+}
+
+// continueChange sends the operator's command unless an attempt is running, and ends the change once it has succeeded.
+func (s *raftSchedule) continueChange() {
+	change := s.change
+	switch {
+	case change == nil || change.isRunning.Load():
+	case change.isDone:
+		if change.action == "remove" {
+			s.stop(change.id)
+			s.group.IDs = others(s.group, change.id)
+		}
+		s.change = nil
+		s.changes++
+		s.snapshots.deliver() // they have the former members, and probably still the current term
+	case strings.Contains(change.lastError, "start it with an empty one"):
+		s.beginReplacement(change.id) // a leader has added the coordinator, and the next one lacks that entry
+	default:
+		at := s.group.Coordinator(pick(others(s.group, change.id)...))
+		change.isRunning.Store(true)
+		s.calls.Go(func() {
+			defer change.isRunning.Store(false)
+			change.isDone = change.send(at)
+		})
+	}
+}
+
+// send sends the command to a coordinator, which may stop meanwhile, and reports whether the change is complete.
+func (c *memberChange) send(at *coordinator.Coordinator) bool {
+	url := fmt.Sprintf("http://%s/v1/coordinators/%s/%s?timeout=4s", at.HTTPAddr(), c.id, c.action)
+	response, err := memnet.NewHTTPClient().Post(url, "application/json", strings.NewReader(bodyOf(c.action, c.id)))
+	if err != nil {
+		return false
+	}
+	defer response.Body.Close()
+
+	// An earlier attempt with an unknown outcome may have made the change.
+	var p problem
+	_ = json.NewDecoder(response.Body).Decode(&p)
+	c.lastError = p.Detail
+	wasAdded := c.action == "add" && strings.Contains(p.Detail, "is a member already")
+	wasRemoved := c.action == "remove" && strings.Contains(p.Detail, "is not a member")
+	return response.StatusCode == http.StatusOK || wasAdded || wasRemoved
 }
 
 func (s *raftSchedule) running() (all []*coordinator.Coordinator) {
@@ -194,27 +315,66 @@ func (s *raftSchedule) checkMaps() {
 	}
 }
 
-// endFaults repairs everything, and checks that the group recovers without further commands to help it.
+// endFaults repairs everything, and lets the operator finish.
 func (s *raftSchedule) endFaults() {
+	s.hasFaults.Store(false)
 	s.group.Heal()
 	for _, id := range s.group.IDs {
 		s.group.Disk(id).Repair()
 	}
-	s.calls.Wait()
+	if s.change == nil {
+		return // no time passes, so the members that lag still do
+	}
 
+	deadline := time.Now().Add(2 * time.Minute)
+	for s.change != nil {
+		s.calls.Wait()
+		if time.Now().After(deadline) {
+			s.t.Fatalf("%s %s has not succeeded: %s", s.change.action, s.change.id, s.change.lastError)
+		}
+		<-time.After(10 * time.Millisecond)
+		s.continueChange()
+	}
+}
+
+// checkBareMajority cuts off as many members as the group tolerates. The others must elect a leader.
+func (s *raftSchedule) checkBareMajority() {
+	all := s.running()
+	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	quorum := len(all)/2 + 1
+	for _, c := range all[quorum:] {
+		isolate(s.group, c.ID())
+	}
+
+	s.commitAtLeader(all[:quorum], randomCommand())
+	s.group.Heal()
+}
+
+// checkAllMembers checks that all members catch up without further commands to help them, and know the same voters.
+func (s *raftSchedule) checkAllMembers() {
+	s.calls.Wait()
 	command := randomCommand()
-	waittest.Within(s.t, time.Minute, "a leader to commit a command", func() bool {
-		return slices.ContainsFunc(s.running(), func(c *coordinator.Coordinator) bool {
+	s.commitAtLeader(s.running(), command)
+
+	for _, c := range s.running() {
+		waittest.Within(s.t, time.Minute, c.ID()+" to apply the command", func() bool {
+			s.checkRuns(c)
+			return c.Map().Rebalance.Throttle == *command.Change.Throttle
+		})
+		if got, want := c.Voters(), s.checker.committedVoters(); !slices.Equal(got, want) {
+			s.t.Errorf("%s has the voters %v, want %v", c.ID(), got, want)
+		}
+	}
+	s.checkMaps()
+}
+
+// commitAtLeader waits until one of some members leads, and has committed a command.
+func (s *raftSchedule) commitAtLeader(members []*coordinator.Coordinator, command state.Command) {
+	s.t.Helper()
+	what := fmt.Sprintf("a leader among %d of %d members", len(members), len(s.group.IDs))
+	waittest.Within(s.t, time.Minute, what, func() bool {
+		return slices.ContainsFunc(members, func(c *coordinator.Coordinator) bool {
 			return c.Leading() && commitWithin(time.Second, c, command) == nil
 		})
 	})
-	for _, c := range s.running() {
-		waittest.Within(s.t, time.Minute, c.ID()+" to apply the command", func() bool {
-			if err := c.Err(); err != nil {
-				s.t.Fatalf("%s stopped by itself: %v", c.ID(), err)
-			}
-			return c.Map().Rebalance.Throttle == *command.Change.Throttle
-		})
-	}
-	s.checkMaps()
 }

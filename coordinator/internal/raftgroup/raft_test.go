@@ -90,28 +90,59 @@ func TestCorrectAppend(t *testing.T) {
 	snapshot := state.RaftPosition{Term: 3, Index: 10}
 	for name, test := range map[string]struct {
 		previous                 state.RaftPosition
-		entries                  int
+		entries, wantEntries     int
 		wantPrevious, wantCommit uint64
 	}{
-		"all committed entries":        {state.RaftPosition{Term: 3, Index: 18}, 5, 18, 20},
-		"some committed entries":       {state.RaftPosition{Term: 3, Index: 12}, 2, 12, 14},
-		"no entries":                   {state.RaftPosition{Term: 3, Index: 12}, 0, 12, 12},
-		"after the snapshot":           {snapshot, 2, 0, 12},
-		"another term than snapshot's": {state.RaftPosition{Term: 2, Index: 10}, 2, 10, 12},
+		"all committed entries":        {state.RaftPosition{Term: 3, Index: 18}, 5, 5, 18, 20},
+		"some committed entries":       {state.RaftPosition{Term: 3, Index: 12}, 2, 2, 12, 14},
+		"no entries":                   {state.RaftPosition{Term: 3, Index: 12}, 0, 0, 12, 12},
+		"after the snapshot":           {snapshot, 2, 2, 0, 12},
+		"another term than snapshot's": {state.RaftPosition{Term: 2, Index: 10}, 2, 2, 10, 12},
+		"across the snapshot's end":    {state.RaftPosition{Term: 2, Index: 7}, 5, 2, 0, 12},
+		"within the snapshot":          {state.RaftPosition{Term: 2, Index: 5}, 2, 0, 0, 7},
 	} {
 		request := &raft.AppendEntriesRequest{
 			PrevLogEntry:      test.previous.Index,
 			PrevLogTerm:       test.previous.Term,
-			Entries:           make([]*raft.Log, test.entries),
 			LeaderCommitIndex: 20,
+		}
+		for i := range test.entries {
+			request.Entries = append(request.Entries, &raft.Log{Index: test.previous.Index + 1 + uint64(i)})
 		}
 
 		correctAppend(request, snapshot)
 		if request.PrevLogEntry != test.wantPrevious {
 			t.Errorf("%s: got previous entry %d, want %d", name, request.PrevLogEntry, test.wantPrevious)
 		}
+		if len(request.Entries) != test.wantEntries {
+			t.Errorf("%s: got %d entries, want %d", name, len(request.Entries), test.wantEntries)
+		}
 		if request.LeaderCommitIndex != test.wantCommit {
 			t.Errorf("%s: got commit index %d, want %d", name, request.LeaderCommitIndex, test.wantCommit)
+		}
+	}
+}
+
+// The commit index plays no role: an uncommitted entry after the snapshot may change the members too.
+func TestRedundantSnapshots(t *testing.T) {
+	t.Parallel()
+	own := state.RaftPosition{Term: 3, Index: 10}
+	log := raft.NewInmemStore()
+	must(t, log.StoreLogs([]*raft.Log{{Term: 3, Index: 11}, {Term: 3, Index: 12}}))
+
+	for name, test := range map[string]struct {
+		last state.RaftPosition
+		want bool
+	}{
+		"before the member's snapshot": {state.RaftPosition{Term: 2, Index: 4}, true},
+		"the member's snapshot":        {own, true},
+		"within the log":               {state.RaftPosition{Term: 3, Index: 11}, true},
+		"at a stale entry":             {state.RaftPosition{Term: 4, Index: 12}, false},
+		"beyond the log":               {state.RaftPosition{Term: 3, Index: 13}, false},
+	} {
+		request := &raft.InstallSnapshotRequest{LastLogTerm: test.last.Term, LastLogIndex: test.last.Index}
+		if got := isRedundant(request, own, log); got != test.want {
+			t.Errorf("%s: got %t, want %t", name, got, test.want)
 		}
 	}
 }
