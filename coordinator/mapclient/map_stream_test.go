@@ -13,12 +13,52 @@ import (
 // sentMessages is a connection that only records what is sent.
 type sentMessages struct {
 	transport.Conn
-	bodies [][]byte
+	bodies   [][]byte
+	isClosed bool
+}
+
+func (s *sentMessages) Close() error {
+	s.isClosed = true
+	return nil
 }
 
 func (s *sentMessages) Send(body []byte) error {
 	s.bodies = append(s.bodies, body)
 	return nil
+}
+
+// follow connects a link, and moves the client's stream there.
+func follow(c *Client, link *coordinatorLink) *sentMessages {
+	conn := &sentMessages{}
+	c.stream.addConnection(link, conn)
+	c.stream.switchTo(link, conn)
+	return conn
+}
+
+// After a registration, no map arrives from a connection that carried an earlier stream. The other goroutines of the
+// client may have chosen that connection, or received a map on it, just before.
+func TestRegistrationEndsEarlierStreams(t *testing.T) {
+	t.Parallel()
+	c := newNode(t)
+	earlierLink := &coordinatorLink{}
+	earlier := follow(c, earlierLink)
+	current := follow(c, &coordinatorLink{})
+	neverFollowed := &sentMessages{}
+	c.stream.addConnection(&coordinatorLink{}, neverFollowed)
+
+	if got := c.closeEarlierStreams(); got != current {
+		t.Error("the registration does not use the connection of the stream")
+	}
+	if !earlier.isClosed || current.isClosed || neverFollowed.isClosed {
+		t.Error("want only the connection of the earlier stream closed")
+	}
+
+	c.startStream(earlierLink, earlier)
+	c.takeSnapshot(earlier, protocol.MapSnapshot{Map: mapAtVersion(6)})
+	c.takeDelta(earlier, partition.Delta{BaseVersion: 5, Version: 6})
+	if got := c.Map().Version; got != 5 {
+		t.Errorf("got map version %d from an earlier stream, want 5", got)
+	}
 }
 
 // A coordinator that lags behind may send older maps. They must not replace a newer one: a node
@@ -29,10 +69,10 @@ func TestOlderMapIsIgnored(t *testing.T) {
 	newest := mapAtVersion(5)
 	c.publish(newest)
 
-	conn := &sentMessages{}
+	conn := follow(c, &coordinatorLink{})
 	for version := uint64(1); version <= 5; version++ {
 		older := mapAtVersion(version)
-		c.takeSnapshot(protocol.MapSnapshot{Map: older})
+		c.takeSnapshot(conn, protocol.MapSnapshot{Map: older})
 		c.takeDelta(conn, partition.Delta{BaseVersion: version - 1, Version: version})
 		if c.Map() != newest {
 			t.Fatalf("a map of version %d replaced version 5", version)
@@ -71,7 +111,7 @@ func TestFreezeEndsWithNewMap(t *testing.T) {
 		t.Error("the report continues after the recovery")
 	}
 
-	c.links.Store(&[]*coordinatorLink{{transport: failingLink{err: transport.ErrDown}}})
+	c.stream.mu.conn = failingLink{err: transport.ErrDown}
 	r := registerer{c: c, wasAccepted: true}
 	if _, err := r.register(reported); err == nil || errors.Is(err, transport.ErrDown) {
 		t.Errorf("got %v, want that nothing is sent for the earlier report", err)

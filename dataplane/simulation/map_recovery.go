@@ -1,6 +1,8 @@
 package simulation
 
 import (
+	"slices"
+
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
@@ -71,14 +73,24 @@ func (c *coordinator) mayPropose(command state.Command) bool {
 }
 
 // hasReportedTo reports whether the coordinators have received this incarnation's report.
-func (p *process) hasReportedTo(frozen *state.FrozenMap) bool {
+func (p *process) hasReportedTo(frozen *state.FrozenMap) bool { return p.reportAt(frozen) != nil }
+
+// hasReportedCopy reports whether that report lists a copy, on which the recovered map may then rely.
+func (p *process) hasReportedCopy(frozen *state.FrozenMap, id partition.ID) bool {
+	report := p.reportAt(frozen)
+	return report != nil && slices.ContainsFunc(report.Replicas, func(r partition.StoredReplica) bool {
+		return r.Partition == id && !r.IsLost()
+	})
+}
+
+func (p *process) reportAt(frozen *state.FrozenMap) *state.RecoveryReport {
 	for i := range frozen.Reports {
 		n := &frozen.Reports[i].Node
 		if n.ID == p.n.id && n.Store == p.self.Store && n.Incarnation() == p.self.Incarnation {
-			return true
+			return &frozen.Reports[i]
 		}
 	}
-	return false
+	return nil
 }
 
 // reportCopies reports what the node has adopted to coordinators whose map is frozen at a

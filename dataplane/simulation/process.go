@@ -181,6 +181,10 @@ func (p *process) endCopy(id partition.ID) {
 	n := p.n
 	w := n.w
 	w.logf("%s deletes its copy of %s", n.id, id)
+	if frozen := w.raft.machine.FrozenMap(); p.hasReportedCopy(&frozen, id) {
+		w.fail(violation.LostWrite, "%s deletes its copy of %s, which it has reported for a recovery of the map", n.id, id)
+	}
+
 	m := w.raft.machine.Map()
 	if c, placed := m.Partition(id); placed && !w.raft.restore.mapBehind && n.isLatestIn(m) {
 		if err := model.CheckDiscard(c, partition.Replica{Node: n.id, Store: p.self.Store}); err != nil {

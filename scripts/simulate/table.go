@@ -38,7 +38,7 @@ const (
 
 func allRules() []rule {
 	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, lateDuplicateRules,
-		transactionWalkRules, coordinatorRules, slowNodeRules, clusterVersionRules, ownerRules,
+		transactionWalkRules, coordinatorRules, slowNodeRules, clusterVersionRules, ownerRules, reportRules,
 		fenceRules, lateRemovalRules, cloneRules, libraryWriteRules, storageRules, updateRules)
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"regexp"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
 )
@@ -43,6 +44,8 @@ var coordinatorRules = []rule{
 		"	for _, m := range base.Replicas {\n		switch r,", "	for _, m := range union(base.Replicas, base.Learners) {\n		switch r,"}}},
 
 	// holdfast recover map makes a new map from the nodes' reports.
+	{"4 a node deletes a copy that it has reported", violation.LostWrite, []edit{{replicaDir + "adopt.go",
+		"	if r.group.isFrozen() {\n		return // the node", "	if false {\n		return // the node"}}},
 	{"4 coordinators marked as restored keep changing the map", violation.AdminCommand, []edit{{stateDir + "frozen_map.go",
 		"\tt.bookkeeping.Frozen = FrozenMap{}\n\tt.freeze()\n\tt.bookkeeping.Frozen.HighestVersion = highest\n", "\t_ = highest\n"}}},
 
@@ -137,6 +140,16 @@ var libraryWriteRules = []rule{
 	}},
 }
 
+// reportRules has the rules by which a server's replicas do not change between its report and the recovered map.
+var reportRules = []rule{
+	{"4 a server follows a connection of the earlier coordinators after its report", violation.LostWrite, []edit{
+		{"coordinator/mapclient/map_stream.go", "if s.mu.earlier[conn] {", "if false {"},
+	}},
+	{"4 a library server reports an earlier epoch than it acts in", violation.LostWrite, []edit{
+		{libraryDir + "layer.go", "!r.IsLost() && mapped.Epoch > r.Epoch", "false"},
+	}},
+}
+
 // storageRules has the rules by which the library replicates a Storage.
 var storageRules = []rule{
 	{"11 a write does not go to learners", byTest, []edit{{libraryDir + "kv.go", "range w.Targets()", "range k.c.GetReplicas(w.Partition)"}}},
@@ -199,7 +212,7 @@ var testedRules = map[test][]rule{
 	{"dataplane/simulation", "^TestNoWriteCrossesAFence", failedTest}:                               fenceRules,
 	{livenessDir, "^TestHeartbeatOfCloneDoesNotCount$", failedTest}:                                 cloneRules,
 	{stateDir, "ClusterVersion", failedTest}:                                                        clusterVersionRules,
-	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                ownerRules,
+	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                slices.Concat(ownerRules, reportRules),
 	{libraryDir + "simulation", "^TestDropsLoseNoAcknowledgedWrite$/^with_stores$", failedSchedule}: libraryWriteRules,
 	{libraryDir + "simulation", "^TestUpdatesAreLinearizable$/^storage$", failedSchedule}:           updateRules,
 }

@@ -147,6 +147,32 @@ func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, line
 	}
 }
 
+// checkReports checks that no server's replicas have changed since its report, on which the recovered map will rely.
+// A server without a map receives the frozen one.
+func (w *world) checkReports(reports map[*process]report, frozen *partition.Map) {
+	for _, p := range w.processes() {
+		reported, hasReported := reports[p]
+		if !hasReported {
+			continue
+		}
+
+		m := p.client.Map()
+		if m.Stamp() != reported.stamp && m.Stamp() != frozen.Stamp() {
+			w.report(violation.LostWrite, "%s has reported with map %d, and then adopted map %d of the earlier coordinators",
+				p.name, reported.stamp.Version, m.Version)
+			continue
+		}
+
+		// Write and Accept use the map, so the server may store a write of each epoch that it shows.
+		for _, r := range reported.replicas {
+			conf, isPlaced := m.Partition(r.Partition)
+			if isPlaced && m.Stamp() != frozen.Stamp() && conf.InSync(p.id) && r.Epoch < conf.Epoch {
+				w.report(violation.LostWrite, "%s has reported epoch %d of %v, but acts in epoch %d", p.name, r.Epoch, r.Partition, conf.Epoch)
+			}
+		}
+	}
+}
+
 // hasLeftover reports whether a process has data of a partition that it should have deleted. It keeps
 // the data that the cluster has lost.
 func (p *process) hasLeftover(conf *partition.Configuration) bool {

@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -48,7 +50,7 @@ func TestCopiesReportedToRestoredCoordinators(t *testing.T) {
 
 				w.moveAway(p.id)
 				w.noOperator.Store(true)
-				w.c.restore(w.seed.newRand("restore"))
+				w.c.restore(w.seed.newRand("restore"), abruptly)
 				pause(5 * time.Second)
 				synctest.Wait()
 				if relies := w.c.reliesOn(p.id, p.disk.store, 0); relies == hookRuns {
@@ -67,32 +69,26 @@ func TestCopiesReportedToRestoredCoordinators(t *testing.T) {
 	}
 }
 
-// A restore ends the coordinators' connections. The requests of a server that has not noticed this yet reach nobody,
-// as they would over TCP.
-func TestRestoreBreaksConnections(t *testing.T) {
+// slowly returns an outage after which all connections deliver their last messages that late.
+func slowly(late time.Duration) outage {
+	return outage{late: func(*link) time.Duration { return late }}
+}
+
+// New coordinators get no request over a connection to the earlier ones, just as they would not over TCP.
+func TestLossOfCoordinatorsBreaksConnections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, kind{hasStores: true}, seed(rand.Uint32()), 1, 1)
-		rng := w.seed.newRand("test")
 		w.calm.Store(true)
 		defer w.begin()()
 		pause(time.Second)
 		w.noOperator.Store(true)
-		w.c.backUp()
 
-		// The server keeps repeating its report, because it gets no reply.
-		p := w.process(w.c.currentMap().Partitions[0].Primary)
-		w.disturbLinks(p, func(l *link) { l.repliesLost.last(time.Minute) })
-		w.c.restore(rng)
-		pause(20 * time.Second)
-		w.disturbLinks(p, func(l *link) { l.mapsHeld.last(9 * time.Second) })
-		if _, done := w.c.recoverMap(rng); !done {
-			t.Fatal("the map was not recovered")
-		}
-
-		// The second break waits behind the held maps, so the server does not notice it yet.
-		w.c.backUp()
-		w.c.restore(rng)
+		m := w.c.currentMap()
+		p := w.process(m.Partitions[0].Primary)
+		node, _ := m.Node(p.id)
+		w.c.recreate(w.seed.newRand("test"), slowly(9*time.Second))
+		mapclient.Request(p.links[0], protocol.Register{Node: *node, Replicas: p.disk.stored()}, func(protocol.Reply, error) {})
 		pause(8 * time.Second)
 		if w.c.reliesOn(p.id, p.disk.store, 0) {
 			t.Fatal("a report has arrived over a broken connection")
@@ -105,36 +101,91 @@ func TestRestoreBreaksConnections(t *testing.T) {
 	})
 }
 
-// A server reconnects even if its connection breaks repeatedly while its queue of messages is full.
+// The coordinators replace a primary just before they are lost. Its secondaries learn of that too late for their
+// reports to show it, unless the library prevents that. They must then acknowledge no write without the primary,
+// which the recovered map would make the primary again.
+func TestReportsIncludeEveryEpochWithWrites(t *testing.T) {
+	t.Parallel()
+	for name, delay := range map[string]func(w *world, secondary *process){
+		"the map arrives after the report": func(w *world, p *process) {
+			w.disturbLinks(p, func(l *link) { l.mapsHeld.last(5 * time.Second) })
+		},
+		"the map is stored after the report": func(_ *world, p *process) { p.mapsStalled.last(45 * time.Second) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, kind{hasStores: true}, seed(rand.Uint32()), 3, 2)
+				rng := w.seed.newRand("test")
+				w.calm.Store(true)
+				defer w.begin()()
+				pause(time.Second)
+				w.noOperator.Store(true)
+
+				conf := w.c.currentMap().Partitions[0]
+				old := w.process(conf.Primary)
+				w.disturbLinks(old, func(l *link) { l.cut(5 * time.Second) })
+				for _, r := range conf.Replicas {
+					delay(w, w.process(r.Node))
+				}
+				w.removeFromReplicas(old.id)
+				next := w.process(w.c.currentMap().Partitions[0].Primary)
+				pause(4 * time.Second) // the servers request the map on each connection
+
+				// One connection of each secondary outlasts even a long outage.
+				w.c.recreate(rng, outage{length: 30 * time.Second, late: func(l *link) time.Duration {
+					if l.p != old && l.to.name == "c2" {
+						return time.Hour
+					}
+					return 0
+				}})
+				w.c.mu.Lock()
+				for w.c.leader.name == "c2" { // the servers could not reach that leader
+					w.c.leader = nil
+					w.c.elect(rng)
+				}
+				w.c.mu.Unlock()
+				pause(40 * time.Second)
+
+				// The servers have reported. They try their other connections when the new coordinators fall silent.
+				for _, p := range w.processes() {
+					w.disturbLinks(p, func(l *link) { l.cut(20 * time.Second) })
+				}
+				pause(15 * time.Second)
+				if written, err := next.write(rng, conf.ID); err == nil {
+					w.acknowledge(next, conf.ID, written)
+				}
+
+				if lost, done := w.c.recoverMap(rng); !done || len(lost) > 0 {
+					t.Fatalf("got a recovery: %t, with losses in %v; want one without losses", done, lost)
+				}
+				w.checkReplicas("after the recovery")
+				for _, violation := range w.violations {
+					t.Error(violation)
+				}
+			})
+		})
+	}
+}
+
+// A server reconnects even if its connection breaks while its queue of messages is full.
 func TestServerReconnectsAfterFullQueue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, kind{hasStores: true}, seed(rand.Uint32()), 1, 1)
-		rng := w.seed.newRand("test")
 		w.calm.Store(true)
 		defer w.begin()()
 		pause(time.Second)
 		w.noOperator.Store(true)
 
-		// The keepalives fill the queue behind the first break.
 		p := w.process(w.c.currentMap().Partitions[0].Primary)
 		w.disturbLinks(p, func(l *link) { l.mapsHeld.last(6 * time.Minute) })
-		pause(time.Second)
-		w.c.backUp()
-		w.c.restore(rng)
-		pause(5 * time.Minute)
-
-		w.c.mu.Lock()
-		for _, l := range w.c.links {
-			for range cap(l.toClient) {
-				l.breakConnection()
-			}
-		}
-		w.c.mu.Unlock()
+		pause(5 * time.Minute) // the keepalives fill the queue
+		w.c.recreate(w.seed.newRand("test"), slowly(time.Minute))
 		pause(2 * time.Minute)
 
 		for _, l := range p.links {
-			if !l.isClosed() && l.losesRequests() {
+			if conn := l.conn.Load(); conn == nil || conn.losesRequests() {
 				t.Errorf("%s has not reconnected", l.name)
 			}
 		}
@@ -179,8 +230,8 @@ func TestRecoveryFindsEpochOfAcknowledgedWrite(t *testing.T) {
 
 				// Only the primary learns that a secondary has failed.
 				w.c.mu.Lock()
-				for _, l := range w.c.links {
-					l.follows = l.follows && l.client.Node == primary.id
+				for _, conn := range w.c.connections {
+					conn.follows = conn.follows && conn.link.client.Node == primary.id
 				}
 				w.c.mu.Unlock()
 				failed := slices.IndexFunc(conf.Replicas, func(r partition.Replica) bool { return r.Node != primary.id })
@@ -191,7 +242,7 @@ func TestRecoveryFindsEpochOfAcknowledgedWrite(t *testing.T) {
 				}
 
 				w.disturbLinks(primary, func(l *link) { l.cut(time.Minute) })
-				w.c.restore(rng)
+				w.c.restore(rng, abruptly)
 				w.stop(primary)
 				w.startLater(rng, primary.id, true)
 				pause(30 * time.Second)

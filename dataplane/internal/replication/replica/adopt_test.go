@@ -69,6 +69,35 @@ func TestFrozenExecutorGroupAdoptsNothingBeforeNextMap(t *testing.T) {
 	}
 }
 
+// A former primary deletes its copy only after it has released its successor. If it reports the copy in the meantime,
+// the recovered map may rely on it.
+func TestFrozenExecutorGroupKeepsReportedCopy(t *testing.T) { // K3
+	t.Parallel()
+	c := clusterWithFourReplicas(t)
+	c.setPrimary("n2", "n1", "n2", "n3", "n4")
+	c.removeNode("n1")
+
+	n := c.nodes["n1"]
+	n.group.Freeze(c.m.Version)
+	var reported *partition.Configuration
+	n.group.Copies(func(own Copy) { reported = own.Configuration })
+	if reported == nil || !reported.InSync("n1") {
+		t.Fatalf("got the report %+v, want a copy that was in sync", reported)
+	}
+
+	c.advance(5 * time.Second)
+	if !c.hasCopy("n1") {
+		t.Fatal("n1 has deleted the copy that it has reported")
+	}
+
+	recovered := *c.m
+	recovered.Version++
+	n.group.SetMap(c.now, &recovered)
+	if c.hasCopy("n1") {
+		t.Error("n1 keeps a copy that the recovered map does not list")
+	}
+}
+
 // The coordinators were restored from an old backup, and count versions from there. Replicas must
 // adopt their later changes.
 func TestMapOfRestoredCoordinatorsIsAdopted(t *testing.T) {
