@@ -46,10 +46,10 @@ func (c *Coordinator) addServerGauges(detector *loops.Detector) {
 	m := c.metrics
 	m.Gauge("nodes", "Nodes in the map.",
 		func() float64 { return float64(len(c.Map().Nodes)) })
-	m.Gauge("suspected_nodes", "Nodes in the map that this coordinator suspects.",
-		func() float64 { return float64(len(detector.SuspectedNodes(c.Map()))) })
+	m.Gauge("suspected_nodes", "Nodes that this coordinator suspects, except replaced ones without replicas.",
+		func() float64 { return float64(len(detector.SuspectedNodes(c.remainingMap()))) })
 	m.Gauge("corrupt_replicas", "Corrupt replicas in the nodes' last heartbeats.",
-		func() float64 { return float64(countCorruptReplicas(c.Map(), detector)) })
+		func() float64 { return float64(countCorruptReplicas(c.remainingMap(), detector)) })
 	m.Gauge("rejected_processes",
 		"Nodes and coordinators that were rejected because of their settings, cluster or address, "+
 			"in the last ten minutes.",
@@ -65,7 +65,7 @@ func (c *Coordinator) addServerGauges(detector *loops.Detector) {
 	const nodeFaultHelp = "1 for each node that the leader finds suspected, slow or unreachable."
 	m.Faults("node_fault", nodeFaultHelp, "node", func(report func(node, fault string)) {
 		if c.member.Leading() {
-			reportNodeFaults(c.loops.PlanState().WithoutExcusedReports(detector.Health(c.Map())), report)
+			reportNodeFaults(c.loops.PlanState().WithoutExcusedReports(detector.Health(c.remainingMap())), report)
 		}
 	})
 
@@ -139,6 +139,13 @@ func (c *Coordinator) addStandbyGauges() {
 			m := c.Map()
 			return boolValue(m.IsStandby() && m.Standby.IsBehind(c.clock.Now()))
 		})
+}
+
+// remainingMap returns a copy of the map without the nodes that were replaced, whose alerts would otherwise never end.
+func (c *Coordinator) remainingMap() *partition.Map {
+	m := *c.Map()
+	m.Nodes = m.RemainingNodes()
+	return &m
 }
 
 // reportNodeFaults calls report for each fault of each node. A node may have several faults at once.

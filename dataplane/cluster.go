@@ -161,7 +161,7 @@ func (s *clusterState) expectClocks() {
 			coordinators++
 		}
 	}
-	s.clock.Expect(len(client.Map().Nodes), coordinators)
+	s.clock.Expect(len(client.Map().RemainingNodes()), coordinators)
 }
 
 // servingView is the cluster as requests and backups see it: it has a map only while the node may serve.

@@ -249,7 +249,9 @@ func (d *debugArchive) visitListed(ctx context.Context, clusterJSON, nodesJSON [
 		addrs["coordinator-"+cmp.Or(c.ID, c.PeerAddr)] = c.HTTPAddr
 	}
 	for _, n := range nodes.Nodes {
-		addrs["node-"+string(n.ID)] = n.HTTPAddr
+		if n.Membership != partition.Replaced {
+			addrs["node-"+string(n.ID)] = n.HTTPAddr
+		}
 	}
 
 	for name, addr := range addrs {

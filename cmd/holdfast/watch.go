@@ -67,7 +67,8 @@ func withFallbackNodes(ctx context.Context, configured *client.Client, config cl
 	if nodes, err := configured.Nodes(ctx); err == nil {
 		scheme, _, _ := strings.Cut(config.Servers[0], "://")
 		for _, node := range nodes.Nodes {
-			if address := scheme + "://" + node.HTTPAddr; !slices.Contains(config.Servers, address) {
+			address := scheme + "://" + node.HTTPAddr
+			if node.Membership != partition.Replaced && !slices.Contains(config.Servers, address) {
 				config.Servers = append(config.Servers, address)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
@@ -44,7 +45,7 @@ func (c *Client) Server(address string) (*Server, error) {
 	return &Server{client: c, url: baseURL}, nil
 }
 
-// AllNodes returns every data node at its advertised address.
+// AllNodes returns every data node at its advertised address, except those that the cluster has replaced.
 func (c *Client) AllNodes(ctx context.Context) ([]*Server, error) {
 	nodes, err := c.sortedNodes(ctx)
 	if err != nil {
@@ -74,6 +75,9 @@ func (c *Client) advertised(nodes *mapjson.Nodes) ([]*Server, error) {
 
 	var servers []*Server
 	for _, node := range nodes.Nodes {
+		if node.Membership == partition.Replaced {
+			continue // the node has been down for long, and may never return
+		}
 		server, err := c.Server(node.HTTPAddr)
 		if err != nil {
 			return nil, fmt.Errorf("node %s: %w", node.ID, err)

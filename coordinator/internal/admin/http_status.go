@@ -73,6 +73,9 @@ func (s *Server) report(after uint64) *health.CoordinatorReport {
 
 	if policy := s.FSM.RBACPolicy(); policy != nil {
 		r.RBACPolicyPercent = policy.PercentUsed(access.TimeOf(s.Commands.Clock.Now()))
+		if err := s.Commands.checkNodesReported(policy); err != nil && s.Commands.IsAuthorizing {
+			r.RBACPolicyBlocked = err.Error()
+		}
 	}
 	if s.FSM.IsFrozen() {
 		p := s.Commands.previewMapRecovery(nil /* lost */)

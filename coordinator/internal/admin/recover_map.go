@@ -234,6 +234,7 @@ func checkRBACPolicyChoice(choice *streams.RBACPolicyChoice) error {
 			"stop each revoked node, and name it with --lost", joinIDs(revoked), joinIDs(choice.From))
 	}
 	return fmt.Errorf("the newest users and tokens are only on %s, and more nodes have older ones: %s; "+
+		"stop those of the latter that were replaced or drained earlier, and name them with --lost; "+
 		"name a node with --lost if its key is stolen; otherwise compare the nodes' rbac-policy.json, "+
 		"because the newest may be forged; only if an admin has made every change in it, "+
 		"copy it into the data directories of the other nodes, and restart them",

@@ -71,7 +71,8 @@ func sharesHTTPAddr(m *partition.Map, n *partition.Node) bool {
 	if transport.IsLoopback(n.HTTPAddr) && !transport.IsLoopback(n.PeerAddr) {
 		return false
 	}
-	return slices.ContainsFunc(m.Nodes, func(o partition.Node) bool { return o.ID != n.ID && o.HTTPAddr == n.HTTPAddr })
+	isShared := func(o partition.Node) bool { return o.ID != n.ID && o.HTTPAddr == n.HTTPAddr }
+	return slices.ContainsFunc(m.RemainingNodes(), isShared)
 }
 
 // checkPeerAddr returns an error if another process, or none, listens at the node's peer address.

@@ -17,7 +17,9 @@ const nodeUnknownCode = "node-unknown"
 
 // checkUnknownNodes reports the nodes that the coordinators consider neither live nor down yet.
 func checkUnknownNodes(v *view, l *ledger) findings {
-	nodes := v.nodesWhere(func(n *node) bool { return n.State == stateUnknown && !l.explainedNodes[n.ID] })
+	nodes := v.nodesWhere(func(n *node) bool {
+		return n.State == stateUnknown && !n.isReplaced() && !l.explainedNodes[n.ID]
+	})
 	if len(nodes) == 0 {
 		return nil
 	}

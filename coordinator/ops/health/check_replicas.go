@@ -181,7 +181,7 @@ func newCorruptionFinding() status.Finding {
 
 func checkCurrentCorruption(v *view) findings {
 	f := newCorruptionFinding()
-	f.Nodes = v.nodesWhere(func(n *node) bool { return len(n.CorruptReplicas) > 0 })
+	f.Nodes = v.nodesWhere(func(n *node) bool { return len(n.CorruptReplicas) > 0 && !n.isReplaced() })
 	if len(f.Nodes) == 0 {
 		return nil
 	}

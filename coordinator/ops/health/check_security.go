@@ -141,6 +141,25 @@ func checkRBACPolicy(v *view) findings {
 	return findings{f}
 }
 
+// checkRBACPolicyChanges reports that the leader rejects changes of the RBAC policy because too many nodes are absent.
+// The findings about a missing leader and a frozen map name that effect themselves.
+func checkRBACPolicyChanges(v *view) findings {
+	if v.report.RBACPolicyBlocked == "" || !v.hasLeaderReport() || !v.canChangeMap() {
+		return nil
+	}
+
+	return findings{{
+		Code:     "rbac-policy-blocked",
+		Severity: status.Warning,
+		Runbook:  "The RBAC policy cannot be changed",
+		Title:    "Users, tokens and roles cannot be changed.",
+		Detail:   sentence("The leader rejects changes: " + v.report.RBACPolicyBlocked),
+		ToDo:     "Start the nodes that are down, or remove those that will not return.",
+		Wait:     "Changes work again as soon as enough nodes are connected.",
+		Risk:     "No token or certificate can be revoked, and new keys of an issuer are not adopted.",
+	}}
+}
+
 // checkCredentials reports the tokens and client certificates that are in use and expire soon, or have expired.
 func checkCredentials(v *view) findings {
 	var all []credential.Use

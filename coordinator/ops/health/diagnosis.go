@@ -99,6 +99,7 @@ func diagnose(f *facts) *diagnosis {
 		checkUnsupportedCommands(v),
 		checkLargeCollections(d.largeCollections),
 		checkRBACPolicy(v),
+		checkRBACPolicyChanges(v),
 		checkKeyRefreshes(v),
 		checkUnknownKeys(v),
 		checkCredentials(v),

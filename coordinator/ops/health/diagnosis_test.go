@@ -243,6 +243,12 @@ var findingCases = map[string]struct {
 		s.leader.Nodes = append(s.leader.Nodes, mapjson.Node{ID: "n5"})
 		s.silence(5)
 	}, "info node-replaced", []string{"`holdfast remove n5 --lost`"}},
+	"replaced node that a new leader has never heard, or that was corrupt": {func(s *scene) {
+		s.m.Nodes = append(s.m.Nodes, partition.Node{ID: "n5", Membership: partition.Replaced})
+		s.leader.Nodes = append(s.leader.Nodes, mapjson.Node{ID: "n5", State: stateUnknown, CorruptReplicas: []partition.ID{1}})
+	}, "info node-replaced", nil},
+	"RBAC policy blocked": {func(s *scene) { s.leader.RBACPolicyBlocked = "only 1 of 3 nodes with replicas are connected" },
+		"warning rbac-policy-blocked", []string{"only 1 of 3 nodes", "No token or certificate can be revoked"}},
 	"nodes before their first heartbeats": {func(s *scene) {
 		s.node(2).State = stateUnknown
 		s.node(3).State = stateUnknown

@@ -342,8 +342,8 @@ func (g *Gatherer) parts(ctx context.Context, part string) (*gatheredParts, erro
 
 	out := &gatheredParts{Map: local.Map, Missing: []partition.NodeID{}}
 	responses := p.responses()
-	for i := range local.Map.Nodes {
-		id := local.Map.Nodes[i].ID
+	for _, n := range local.Map.RemainingNodes() {
+		id := n.ID
 		if r := responses[string(id)]; r.value != nil && r.value.Node == id { // a node may report only about itself
 			out.Reports = append(out.Reports, r.value)
 			out.ArrivedAt = append(out.ArrivedAt, r.at)
@@ -375,6 +375,8 @@ type CoordinatorReport struct {
 	Credentials []credential.Use `json:"credentials,omitempty"`
 	// RBACPolicyPercent is the result of access.Policy.PercentUsed.
 	RBACPolicyPercent int `json:"rbac_policy_percent,omitempty"`
+	// RBACPolicyBlocked says why this coordinator would reject changes of the RBAC policy if it led, or is "".
+	RBACPolicyBlocked string `json:"rbac_policy_blocked,omitempty"`
 	// RefreshFailures lists the issuers whose keys could not be refreshed. Only the leader reports it.
 	RefreshFailures []RefreshFailure `json:"refresh_failures,omitempty"`
 	// LastCommand is the index of the last applied command, or 0 if it is unknown. History is the hash of all commands

@@ -460,6 +460,11 @@ func (v *view) ifSilent(nodes []partition.NodeID, advice string) string {
 	return v.ifStatesKnown(advice)
 }
 
+// isReplaced reports whether other nodes have taken over all replicas of a node that stayed down.
+func (n *node) isReplaced() bool {
+	return n.Membership == partition.Replaced && n.Replicas+n.Learners == 0
+}
+
 func (v *view) nodesWhere(meets func(*node) bool) (ids []partition.NodeID) {
 	for _, n := range v.nodes {
 		if meets(n) {

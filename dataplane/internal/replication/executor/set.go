@@ -43,6 +43,7 @@ func (s Set) SetMap(m *partition.Map) {
 	for _, e := range s {
 		e.inbox.addEvent(func(t replica.Time) {
 			e.touchEach(func(group *replica.ExecutorGroup) { group.SetMap(t, m) })
+			e.outbox.forgetUnlinkedNodes()
 			e.stamp.Store(&stamp)
 		})
 	}

@@ -123,6 +123,31 @@ func TestLinksFollowMap(t *testing.T) {
 	}
 }
 
+// A replaced node stays in the map, perhaps forever. Its address is dialed only while a partition may need the node.
+func TestReplacedNodeIsNotDialed(t *testing.T) {
+	t.Parallel()
+	l := newTestLinks(t, memnet.New(), twoNodes)
+	m := &partition.Map{ClusterID: "c", Nodes: slices.Clone(twoNodes.Nodes)}
+	m.Nodes[1].Membership = partition.Replaced
+
+	m.Partitions = []partition.Configuration{{Learners: []partition.Replica{{Node: "n2"}}}}
+	l.SetMap(m)
+	if l.Get("n2", Data) == nil {
+		t.Error("got no link to a replaced node that still has a replica")
+	}
+
+	m.Partitions = nil
+	l.SetMap(m)
+	if l.Get("n2", Data) != nil {
+		t.Error("got a link to a replaced node without replicas")
+	}
+
+	l.SetMap(twoNodes)
+	if l.Get("n2", Data) == nil {
+		t.Error("got no link to a node that has returned")
+	}
+}
+
 func TestLinkFollowsAddress(t *testing.T) {
 	t.Parallel()
 	network := memnet.New()
