@@ -19,6 +19,8 @@ import (
 type fakeCluster struct {
 	mu          sync.Mutex
 	version     int
+	store       int  // the store ID of all nodes
+	holdsPolls  bool // long polls end without a change
 	primary     string
 	stopping    string // this node closes each connection after its response
 	urls        map[string]string
@@ -28,7 +30,7 @@ type fakeCluster struct {
 
 func newFakeCluster(t *testing.T, names ...string) *fakeCluster {
 	t.Helper()
-	m := &fakeCluster{version: 1, primary: names[0], urls: map[string]string{}, keyRequests: map[string]*atomic.Int32{}}
+	m := &fakeCluster{version: 1, store: 1, primary: names[0], urls: map[string]string{}, keyRequests: map[string]*atomic.Int32{}}
 	for _, name := range names {
 		m.keyRequests[name] = &atomic.Int32{}
 		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) { m.handle(name, w, r) })
@@ -38,6 +40,16 @@ func newFakeCluster(t *testing.T, names ...string) *fakeCluster {
 }
 
 func (m *fakeCluster) handle(name string, w http.ResponseWriter, r *http.Request) {
+	if wait, err := time.ParseDuration(r.URL.Query().Get("wait")); err == nil && m.holdsPolls {
+		select {
+		case <-time.After(wait):
+		case <-r.Context().Done():
+		}
+		w.Header().Set("ETag", r.Header.Get("If-None-Match"))
+		w.WriteHeader(http.StatusNotModified)
+		return
+	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch r.URL.Path {
@@ -47,8 +59,8 @@ func (m *fakeCluster) handle(name string, w http.ResponseWriter, r *http.Request
 	case "/v1/nodes":
 		var nodes []string
 		for id, url := range m.urls {
-			nodes = append(nodes, fmt.Sprintf(`{"id":%q,"store_id":"0000000000000001","membership":"active","http_addr":%q}`,
-				id, strings.TrimPrefix(url, "http://")))
+			nodes = append(nodes, fmt.Sprintf(`{"id":%q,"store_id":"%016x","membership":"active","http_addr":%q}`,
+				id, m.store, strings.TrimPrefix(url, "http://")))
 		}
 		fmt.Fprintf(w, `{"version":%d,"nodes":[%s]}`, m.version, strings.Join(nodes, ","))
 	default:

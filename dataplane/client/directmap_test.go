@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"strings"
@@ -87,6 +88,130 @@ func TestMapRefreshIsRateLimited(t *testing.T) {
 
 		if limit := 2 + int64(time.Since(start)/(100*time.Millisecond)); maps.Load() > limit {
 			t.Errorf("%d map requests in %v, want at most %d", maps.Load(), time.Since(start), limit)
+		}
+	})
+}
+
+// movingName stands for a DNS name or a load balancer, which leads first to an old cluster and then to a restored one.
+// Both clusters keep running, and the old one has the higher map version.
+type movingName struct {
+	old, restored *fakeCluster
+	url           string
+	isMoved       atomic.Bool
+	hidesMap      atomic.Bool // requests for the map fail
+}
+
+func newMovingName(t *testing.T) (*movingName, *client.Client) {
+	t.Helper()
+	n := &movingName{old: newFakeCluster(t, "n1", "n2"), restored: newFakeCluster(t, "n1", "n2")}
+	n.old.version = 100
+	n.restored.store = 2
+
+	n.url, _ = serve(t, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case n.hidesMap.Load() && !strings.HasPrefix(r.URL.Path, "/v1/kv/"):
+			problem(http.StatusForbidden, "forbidden")(w, r)
+		case n.isMoved.Load():
+			n.restored.handle("n2", w, r)
+		default:
+			n.old.handle("n2", w, r)
+		}
+	})
+
+	c, err := client.New(client.Config{Servers: []string{n.url}, Routing: client.Direct})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	return n, c
+}
+
+func (m *fakeCluster) keyRequestCount() int32 {
+	return m.keyRequests["n1"].Load() + m.keyRequests["n2"].Load()
+}
+
+// The guides promise that a client leaves the old cluster 30 s after its configured servers have done so.
+func TestDirectRoutingLeavesOldCluster(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		isBusy, hidesMap, isCopy bool
+		within                   time.Duration
+	}{
+		"busy client":                       {isBusy: true, within: 17 * time.Second},
+		"idle client":                       {within: 30 * time.Second},
+		"the map cannot be fetched":         {isBusy: true, hidesMap: true, within: 30 * time.Second},
+		"the nodes have copied directories": {isBusy: true, isCopy: true, within: 30 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				n, c := newMovingName(t)
+				if test.isCopy {
+					n.restored.store = n.old.store
+				}
+				put := func() {
+					if _, err := c.Put(t.Context(), "k", []byte("v")); err != nil {
+						t.Fatal(err)
+					}
+				}
+				put()
+
+				n.hidesMap.Store(test.hidesMap)
+				n.isMoved.Store(true)
+				for end := time.Now().Add(test.within); time.Now().Before(end); pass(time.Second) {
+					if test.isBusy {
+						put()
+					}
+				}
+
+				before := n.old.keyRequestCount()
+				for range 20 {
+					put()
+					pass(time.Second)
+				}
+				if got := n.old.keyRequestCount() - before; got != 0 {
+					t.Errorf("%d of 20 writes went to the old cluster", got)
+				}
+				if isDirect := n.restored.keyRequests["n1"].Load() > 0; isDirect == test.hidesMap {
+					t.Errorf("got direct writes to the new primary: %t, want %t", isDirect, !test.hidesMap)
+				}
+			})
+		})
+	}
+}
+
+// A client in use renews its map before that expires, so no request takes the way through a configured server.
+func TestBusyClientKeepsRoutingDirectly(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n, c := newMovingName(t)
+		for range 100 {
+			if _, err := c.Put(t.Context(), "k", []byte("v")); err != nil {
+				t.Fatal(err)
+			}
+			pass(time.Second)
+		}
+		if got := n.old.keyRequests["n2"].Load(); got != 0 {
+			t.Errorf("%d writes went to the configured server, want none", got)
+		}
+	})
+}
+
+func TestWaitLeavesOldCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n, c := newMovingName(t)
+		n.old.holdsPolls = true
+		time.AfterFunc(time.Second, func() { n.isMoved.Store(true) })
+
+		began := time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+		defer cancel()
+		if _, err := c.Wait(ctx, "k", `"1-1"`); err != nil {
+			t.Errorf("got %v, want the value of the new cluster", err)
+		}
+		if took := time.Since(began); took < 20*time.Second || took > 51*time.Second {
+			t.Errorf("the new cluster responded after %v, want after one long poll, and within 50 s", took)
 		}
 	})
 }
