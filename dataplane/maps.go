@@ -33,6 +33,9 @@ func (f *mapFollower) setMap(m *partition.Map) {
 		f.scope.log.Warn("cluster version not stored; retrying before the first write in its format",
 			slog.Any("err", err))
 	}
+	if err := f.replicas.storage.RefreshMapVersion(m); err != nil {
+		f.scope.log.Warn("map version not stored; retrying with the next map", slog.Any("err", err))
+	}
 
 	f.links.SetMap(m)
 	f.listener.SetMap(m)

@@ -150,7 +150,13 @@ func (i *identity) saveMap(c *Client) error {
 	}
 
 	isFirstMap := i.stored.ClusterID == ""
-	if len(changed) > 0 || isFirstMap || i.stored.Settings != m.Settings {
+	isAccepted := len(i.stored.LaterIncarnations) == 0
+	hasOldVersion := isAccepted && m.Version >= i.stored.AcceptedMapVersion+partition.RecoveryVersionGap/2
+	if hasOldVersion {
+		i.stored.AcceptedMapVersion = m.Version
+	}
+
+	if len(changed) > 0 || isFirstMap || hasOldVersion || i.stored.Settings != m.Settings {
 		i.stored.ClusterID = m.ClusterID
 		i.stored.Settings = m.Settings
 		if err := i.save(changed...); err != nil {

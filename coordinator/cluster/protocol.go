@@ -33,7 +33,8 @@ type ProtocolConfig struct {
 	AcceptedIncarnation partition.Incarnation
 	LaterIncarnations   []partition.Incarnation
 	// AcceptedMapVersion is the version of a map that named AcceptedIncarnation; zero if the application knows no
-	// such map.
+	// such map. Store a later version whenever it has risen by half of partition.RecoveryVersionGap. Otherwise a map
+	// that is recovered after all servers have restarted may have a lower version, which followers ignore.
 	AcceptedMapVersion uint64
 	// OnAccepted, if set, is called once the coordinators have accepted this incarnation,
 	// before Join returns. OnAccepted must store Incarnation durably as the next

@@ -230,7 +230,7 @@ func TestRecoverMapSupersedesRBACPolicies(t *testing.T) {
 	c.mustApply(setUser("first"))
 	lost := c.m.RBACPolicy()
 	c.m.bookkeeping.supersedePolicy() // as RecoverMap does
-	if got := c.m.RBACPolicy(); got.Version < lost.Version+recoveryVersionGap || !got.HasSignature(access.SigningKey{1}) {
+	if got := c.m.RBACPolicy(); got.Version < lost.Version+partition.RecoveryVersionGap || !got.HasSignature(access.SigningKey{1}) {
 		t.Errorf("got %+v, want a signed policy far above version %d", got, lost.Version)
 	}
 	c.mustReject(AdoptRBACPolicy{lost}, ErrStale)

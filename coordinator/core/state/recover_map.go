@@ -16,9 +16,6 @@ import (
 // history is reused. The plan names each partition that may have lost an acknowledged write. It errs on the side of
 // naming too many, because the operator's decision relies on that list.
 
-// recoveryVersionGap is added to the highest known version of the map, as partition.RecoveryEpochGap is to epochs.
-const recoveryVersionGap = 1 << 20
-
 // RecoveryPlan is what RecoverMap does, or would do.
 type RecoveryPlan struct {
 	ReportsRevision uint64             // the FrozenMap.ReportsRevision that the plan is based on
@@ -145,7 +142,7 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 
 	plan := RecoveryPlan{
 		ReportsRevision: frozen.ReportsRevision,
-		Version:         max(frozen.HighestVersion, t.old.Version, t.index) + recoveryVersionGap,
+		Version:         max(frozen.HighestVersion, t.old.Version, t.index) + partition.RecoveryVersionGap,
 		LostNodes:       slices.Sorted(maps.Keys(planner.lostNodes)),
 		MissingNodes:    planner.missingNodes(sources),
 		Settings:        planner.newSettings,

@@ -121,6 +121,14 @@ func (c *agedCluster) startCoordinator(clusterID string) {
 	c.group.Leader()
 }
 
+func (c *agedCluster) recreateCoordinator() {
+	clusterID := c.group.Leader().Map().ClusterID
+	c.group.Stop("c1")
+	c.group.RemoveDataDir("c1")
+	c.group.PermitBootstrap("c1")
+	c.startCoordinator(clusterID)
+}
+
 // start starts nodes. It does not wait, because a start ends only when the coordinator accepts the node.
 func (c *agedCluster) start(ids ...partition.NodeID) {
 	for _, id := range ids {
@@ -310,16 +318,12 @@ func TestReplacedNodesBringNoRevokedTokenBack(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := startAgedCluster(t)
 				c.revokeStolen()
-				clusterID := c.group.Leader().Map().ClusterID
 
 				// The replaced nodes report first.
-				c.group.Stop("c1")
-				c.group.RemoveDataDir("c1")
-				c.group.PermitBootstrap("c1")
 				for _, id := range presentNodes {
 					c.group.CutOff(string(id), coordinatortest.Both)
 				}
-				c.startCoordinator(clusterID)
+				c.recreateCoordinator()
 				starting, stopReturning := context.WithCancel(t.Context())
 				defer stopReturning()
 				for _, id := range returning {
@@ -351,4 +355,35 @@ func TestReplacedNodesBringNoRevokedTokenBack(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A recovery raises the map's version as far as a month of changes does. If all nodes then restart, the next recovery
+// knows only the versions that they have stored.
+func TestRecoveryFromRestartedNodesRaisesVersion(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startAgedCluster(t)
+		recoverMap := func() {
+			<-time.After(15 * time.Second)
+			_, err := c.admin.RecoverMap(t.Context(), nil, 0)
+			must(t, err)
+			c.waitForReplicasAt(presentNodes)
+		}
+
+		c.recreateCoordinator()
+		recoverMap()
+		for i := range 100 {
+			_, err := c.admin.ChangeRebalancing(t.Context(), partition.RebalanceChange{Paused: new(i%2 == 0)})
+			must(t, err)
+		}
+		lost := c.group.Leader().Map().Version
+
+		c.stop(presentNodes...)
+		c.recreateCoordinator()
+		c.start(presentNodes...)
+		recoverMap()
+		if got := c.group.Leader().Map().Version; got <= lost {
+			t.Errorf("got map version %d, want more than the lost %d", got, lost)
+		}
+	})
 }
