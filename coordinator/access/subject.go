@@ -93,24 +93,42 @@ func (p *Policy) isRevokedAtAllIssuers(subject string) bool {
 	return found
 }
 
-// checkSubjectsStayRevoked returns an error if replacing an issuer would let a revoked subject in again. That happens
-// when the issuer's role changes, because a revocation of "subject/ROLE/NAME" identifies the issuer by its role.
+// checkSubjectsStayRevoked returns an error if setting an issuer could let a revoked subject in again. That happens
+// when the issuer's role changes, because a revocation of "subject/ROLE/NAME" identifies the issuer by its role. The
+// policy does not remember deleted issuers, so a new one may be the former owner of any role that has no issuer.
 func (p *Policy) checkSubjectsStayRevoked(next *Issuer) error {
-	old, found := p.Issuer(next.Name)
-	if !found {
-		return nil
+	old, exists := p.Issuer(next.Name)
+	mayHaveHad := func(role string) bool {
+		if exists {
+			return role == old.Role
+		}
+		return !slices.ContainsFunc(p.Issuers, func(i Issuer) bool { return i.Role == role })
 	}
 
 	for _, r := range p.Revocations {
-		subject, isOfIssuer := strings.CutPrefix(r.Subject, subjectPrefix+old.Role+"/")
+		role, subject, hasRole := SplitSubjectName(r.Subject)
 		renamed := subjectPrefix + next.Role + "/" + subject
-		if isOfIssuer && !p.IsRevoked(renamed, "" /* serial */) && !p.isRevokedAtAllIssuers(subject) {
+		if !hasRole || !mayHaveHad(role) || p.IsRevoked(renamed, "" /* serial */) || p.isRevokedAtAllIssuers(subject) {
+			continue
+		}
+
+		if exists {
 			return fmt.Errorf("%w: the revocation of %s would not apply to the new role; "+
 				"first run holdfast cert revoke %s, and do the same for the other revoked subjects of role %s",
-				ErrInvalid, r.Subject, renamed, old.Role)
+				ErrInvalid, r.Subject, renamed, role)
 		}
+		return fmt.Errorf("%w: %s is revoked, but no issuer has the role %s; if this issuer had it before, "+
+			"keep that role or first run holdfast cert revoke %s; otherwise run holdfast cert unrevoke %[2]s; "+
+			"do the same for the other revoked subjects of that role", ErrInvalid, r.Subject, role, renamed)
 	}
 	return nil
+}
+
+// SplitSubjectName returns the parts of "subject/ROLE/NAME". It returns false for any other revoked name.
+func SplitSubjectName(name string) (role, subject string, ok bool) {
+	rest, isSubject := strings.CutPrefix(name, subjectPrefix)
+	role, subject, hasRole := strings.Cut(rest, "/")
+	return role, subject, isSubject && hasRole
 }
 
 // trusts reports whether the signer's tokens are still valid. Adding or removing other keys does not affect them.

@@ -186,6 +186,35 @@ func TestNewRoleOfIssuerKeepsSubjectsRevoked(t *testing.T) {
 	}
 }
 
+func TestRecreatedIssuerKeepsSubjectsRevoked(t *testing.T) {
+	t.Parallel()
+	revoke := func(name string) Change { return RevokeCertificate{Revocation{Subject: name}} }
+	web := issuerFor("web")
+	other := issuerFor("other")
+	other.Name = "other"
+	p, err := admitAll(&Policy{}, roleWith("web"), roleWith("next"), roleWith("other"), SetIssuer{web},
+		revoke("subject/web/eve"), revoke("subject/bob"), revoke("client/web"), SetIssuer{other}, revoke("subject/other/ada"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	moved := web
+	moved.Role = "next"
+	for _, deletion := range []Change{DeleteIssuer{web.Name}, DeleteRole{Name: "web", Force: true}} {
+		if _, err := admitAll(p, deletion, SetIssuer{moved}); err == nil || !strings.Contains(err.Error(), "revoke subject/next/eve") {
+			t.Errorf("after %+v: got %v, want the advice to revoke eve for the new role", deletion, err)
+		}
+		if _, err := admitAll(p, deletion, roleWith("web"), SetIssuer{web}); err != nil {
+			t.Errorf("after %+v, with the same role: %v", deletion, err)
+		}
+		for _, remedy := range []Change{revoke("subject/next/eve"), revoke("subject/eve"), UnrevokeCertificate{"subject/web/eve"}} {
+			if _, err := admitAll(p, deletion, remedy, SetIssuer{moved}); err != nil {
+				t.Errorf("after %+v and %+v: %v", deletion, remedy, err)
+			}
+		}
+	}
+}
+
 func TestRevokedSubjectIsFoundAmongOtherRevocations(t *testing.T) {
 	t.Parallel()
 	p := &Policy{}

@@ -370,6 +370,16 @@ func TestIssuersSurviveDisasters(t *testing.T) {
 	c.isDown.Store(true)
 	must(t, c.expect(c.sign("ada"), "PUT /v1/kv/u/ada/a kept", 201, ""))
 	c.run(c.Coordinators, "cert", "revoke", "subject/eve")
+
+	// A restore must add both issuers, although revocations name the role of each and that of a deleted one.
+	keys := filepath.Join(t.TempDir(), "keys.json")
+	must(t, os.WriteFile(keys, []byte(c.key.Load().KeySet()), 0o600))
+	c.run(c.Coordinators, "role", "set", "staff", "--grant=read:")
+	c.run(c.Coordinators, "issuer", "set", "intranet", "--audience=hf", "--role=staff", "--keys", keys)
+	for _, subject := range []string{"subject/web/mallory", "subject/staff/trudy", "subject/former/oscar"} {
+		c.run(c.Coordinators, "cert", "revoke", subject)
+	}
+
 	backups := t.TempDir()
 	c.run(c.Nodes, "backup", "create", backups, "--name=a")
 	id, err := c.ID(t.Context())
@@ -379,10 +389,12 @@ func TestIssuersSurviveDisasters(t *testing.T) {
 		t.Helper()
 		waitUntil(t, time.Minute, "ada signs in", func() error { return c.expect(c.sign("ada"), "GET /v1/caller", 200, "") })
 		must(t, c.expect(c.sign("eve"), "GET /v1/caller", 401, "revoked"))
+		must(t, c.expect(c.sign("mallory"), "GET /v1/caller", 401, "revoked"))
 	}
 	checkCluster := func() {
 		t.Helper()
 		c.waitForOutput([]string{c.key.Load().Public.ID, "https://"}, "issuer", "list")
+		c.waitForOutput([]string{"trudy", "oscar"}, "cert", "revoked")
 		c.waitForOutput([]string{"1234 requests/s"}, "role", "list")
 		checkNode()
 	}
