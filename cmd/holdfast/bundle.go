@@ -56,6 +56,7 @@ func (c *bundleCreateCommand) Run(t *terminal) error {
 		Partitions: c.Partitions,
 		Namespace:  c.Kubernetes,
 		Pods:       c.Nodes,
+		OnSigned:   t.warnOfCAExpiry,
 	})
 	if err != nil {
 		return usageError(err)

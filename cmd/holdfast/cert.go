@@ -75,8 +75,21 @@ func (f certFlags) create(t *terminal, role certs.Role, name string, hosts []str
 		return usageError(err)
 	}
 	t.warnOfDroppedNames(dir, replaced)
+	t.warnOfCAExpiry(authority.Expiry())
 	_, err = fmt.Fprintf(t.out, "Created %s for %s.\n", path, identity)
 	return err
+}
+
+// caWarningTime is how long before the CA's expiry the commands that sign with it begin to warn. They warn earlier than
+// holdfast status does, because an operator expects new certificates to last for years.
+const caWarningTime = 365 * 24 * time.Hour
+
+// warnOfCAExpiry warns if the CA, which has just signed certificates, expires soon.
+func (t *terminal) warnOfCAExpiry(expiry time.Time) {
+	if time.Until(expiry) < caWarningTime {
+		fmt.Fprintf(t.err, "Warning: the CA expires on %s, and so do its certificates. Before then, %s.\n",
+			expiry.Format(time.DateOnly), ca.RotationAdvice)
+	}
 }
 
 // warnOfDroppedNames prints the CAs, identities and hosts that a directory has lost since it contained the certificates

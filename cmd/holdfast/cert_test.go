@@ -3,13 +3,16 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/bundle"
+	"github.com/holdfast-io/holdfast/coordinator/access/ca"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
@@ -162,4 +165,66 @@ func TestRenewalNamesWhatItDropsAndLeavesOut(t *testing.T) {
 			t.Errorf("got %q, want %q in it", out, want)
 		}
 	}
+}
+
+// No certificate outlasts its CA, so every command that signs one must say when the CA is about to expire, or has.
+func TestSigningWithAgedCA(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const day = 24 * time.Hour
+		c := newComputer(t, "shop a")
+		installed := filepath.Join(c.asMachine(t, "shop-n1.tar").root, "etc")
+		hosts := 0
+		check := func(wantCode int, want string) {
+			t.Helper()
+			hosts++
+			for _, command := range []string{
+				"bundle create shop --renew --out",
+				fmt.Sprintf("bundle create shop host%d --out", hosts),
+				"cert create-client anna --certs-dir",
+			} {
+				dir := t.TempDir()
+				terminal, output := c.terminal(append(strings.Fields(command), dir)...)
+				code := runCommand(t.Context(), terminal, nil)
+				if mentionsCA := strings.Contains(output.String(), "the CA expire"); code != wantCode || mentionsCA != (want != "") ||
+					!strings.Contains(output.String(), want) {
+					t.Errorf("%s: got exit code %d and %q, want %d and %q", command, code, output, wantCode, want)
+				}
+				if files, _ := os.ReadDir(dir); code != exitOK && len(files) > 0 {
+					t.Errorf("%s has failed, but has written %v", command, files)
+				}
+			}
+		}
+
+		<-time.After(ca.DefaultLeafLifetime + day)
+		check(exitOK, "")
+		<-time.After(ca.DefaultLifetime - ca.DefaultLeafLifetime - 26*day)
+		check(exitOK, "Warning: the CA expires on 2009-12-29")
+		<-time.After(26 * day)
+		check(exitUsage, "the CA expired on 2009-12-29")
+
+		// The guide's steps for an expired CA lead to a bundle that a machine accepts.
+		dir := filepath.Join(c.root, "user", "shop")
+		next := filepath.Join(dir, "next")
+		c.mustRun(t, "cert", "create-ca", "--certs-dir", next, "--cluster-name", "shop")
+		for _, file := range []string{certs.CAKeyFile, certs.CAFile} {
+			if err := os.Rename(filepath.Join(next, file), filepath.Join(dir, file)); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		out := t.TempDir()
+		c.mustRun(t, "bundle", "create", "shop", "--renew", "--out", out)
+		content, err := os.ReadFile(filepath.Join(out, "shop-n1.tar"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		b, err := bundle.Read(bytes.NewReader(content))
+		if err == nil {
+			err = b.Renew(installed, nil)
+		}
+		if err != nil {
+			t.Errorf("the renewal after the rotation: %v", err)
+		}
+	})
 }

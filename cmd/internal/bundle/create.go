@@ -23,6 +23,9 @@ type Request struct {
 	ConfigDir string // the parent of the cluster's directory, which is named after the cluster
 	Out       string // the directory for the bundles
 
+	// OnSigned, if set, receives the time at which the CA expires, once the bundles are written.
+	OnSigned func(caExpiry time.Time)
+
 	// Hosts lists the machines as HOST or HOST=ZONE. In Kubernetes, it lists additional host names for all pods.
 	Hosts []string
 
@@ -81,6 +84,9 @@ func Create(r Request) ([]Written, error) {
 	}
 	if err := writeAll(c.files); err != nil {
 		return nil, err
+	}
+	if r.OnSigned != nil {
+		r.OnSigned(c.ca.Expiry())
 	}
 	return c.outputs, nil
 }

@@ -12,6 +12,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
@@ -186,6 +187,11 @@ func (b *Bundle) checkInstalled(h holder, dir string) error {
 	// The holder's own certificate is listed last, after those of the CAs.
 	if owner := installed[len(installed)-1].Owner; owner != h.identity.String() {
 		return fmt.Errorf("%s has the certificate of %s, but the bundle is for %s", dir, owner, h.identity)
+	}
+
+	isValidCA := func(c certs.Certificate) bool { return c.File == certs.CAFile && time.Now().Before(c.NotAfter) }
+	if !slices.ContainsFunc(installed, isValidCA) {
+		return nil // the servers reject each other anyway, and an expired CA cannot sign a bundle with its successor
 	}
 
 	trustedFile := filepath.Join(dir, certs.CAFile)

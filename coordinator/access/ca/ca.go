@@ -38,6 +38,9 @@ const (
 	organization = "Holdfast"
 )
 
+// RotationAdvice says what to do about a CA that expires.
+const RotationAdvice = `rotate the CA, as "Replace certificates" in docs/operate/security.md describes`
+
 // CA is a certificate authority. It signs certificates.
 type CA struct {
 	certificate *x509.Certificate
@@ -75,6 +78,9 @@ func (a *CA) Cluster() string {
 	return ""
 }
 
+// Expiry returns when the CA expires, and with it all certificates that it has issued.
+func (a *CA) Expiry() time.Time { return a.certificate.NotAfter }
+
 // CertificatePEM returns the CA's certificate, as in ca.crt.
 func (a *CA) CertificatePEM() []byte { return encodeCertificate(a.certificate) }
 
@@ -87,12 +93,17 @@ func (a *CA) IsIn(text []byte) bool {
 }
 
 // Issue returns a new certificate and its key, both in PEM format. hosts are the host names and IP
-// addresses that HTTP clients use to reach the process. The certificate never outlasts the CA.
+// addresses that HTTP clients use to reach the process. The certificate never outlasts the CA, so an expired CA
+// issues none.
 func (a *CA) Issue(
 	identity certs.Identity, hosts []string, lifetime time.Duration,
 ) (certificate, key []byte, err error) {
 	if err := identity.Validate(); err != nil {
 		return nil, nil, err
+	}
+	if time.Now().After(a.Expiry()) {
+		return nil, nil, fmt.Errorf("the CA expired on %s, so its certificates would be invalid: %s",
+			a.Expiry().Format(time.DateOnly), RotationAdvice)
 	}
 	template, err := a.leafTemplate(identity, hosts, lifetime)
 	if err != nil {
