@@ -142,13 +142,13 @@ func testStuckMove(t *testing.T) {
 	mustRun(t, c.Coordinators, "moves", "pause")
 	n4, err := c.NewNode()
 	must(t, err)
-	advertised, block := startFirewall(t, n4.Peer)
-	n4.Args = append(n4.Args, "--advertise-peer-addr", advertised)
+	firewall := startRelay(t, n4.Peer)
+	n4.Args = append(n4.Args, "--advertise-peer-addr", firewall.address)
 	c.Nodes = append(c.Nodes, n4)
 	must(t, n4.Start())
 	waitUntilReady(t, n4)
 	i := expectIncident(t, c, "stuck-move", "HoldfastMoveStuck")
-	block()
+	firewall.close()
 	mustRun(t, c.Coordinators, "moves", "resume")
 	i.waitForReports(n4)
 	i.waitForEvent()
@@ -156,39 +156,6 @@ func testStuckMove(t *testing.T) {
 	i.runAdvice("holdfast moves cancel")
 	i.waitForStatus("the finding ends", func(s *status.Status) bool { return !slices.ContainsFunc(s.Findings, i.matches) })
 	i.waitForEndOfAlerts()
-}
-
-// startFirewall passes the connections to a new address on to target. block closes them, and refuses new ones.
-func startFirewall(t *testing.T, target string) (address string, block func()) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	ctx, cancel := context.WithCancel(t.Context())
-	var running sync.WaitGroup
-	pass := func(to, from net.Conn) {
-		defer context.AfterFunc(ctx, func() { from.Close() })()
-		_, _ = io.Copy(to, from)
-		to.Close()
-	}
-
-	running.Go(func() {
-		for outer, err := listener.Accept(); err == nil; outer, err = listener.Accept() {
-			inner, err := net.Dial("tcp", target)
-			if err != nil {
-				outer.Close()
-				continue
-			}
-			running.Go(func() { pass(inner, outer) })
-			running.Go(func() { pass(outer, inner) })
-		}
-	})
-
-	block = func() {
-		cancel()
-		listener.Close()
-		running.Wait()
-	}
-	t.Cleanup(block)
-	return listener.Addr().String(), block
 }
 
 // This Prometheus uses TLS and a token.
