@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/partition"
@@ -58,6 +59,31 @@ func TestRegistrationEndsEarlierStreams(t *testing.T) {
 	c.takeDelta(earlier, partition.Delta{BaseVersion: 5, Version: 6})
 	if got := c.Map().Version; got != 5 {
 		t.Errorf("got map version %d from an earlier stream, want 5", got)
+	}
+}
+
+// The reply to a registration waits behind a large map. If its timeout ended the stream, a node on a slow link would
+// begin that map again at one coordinator after another, and never join.
+func TestFailedRegistrationKeepsStreamWithLargeMap(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		delivered protocol.Message
+		isKept    bool
+	}{
+		{protocol.Chunk{}, true},
+		{protocol.Keepalive{Leader: "c1", Version: 5}, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newNode(t)
+			conn := follow(c, &coordinatorLink{})
+			<-time.After(requestTimeout)
+			c.stream.recordActivity(conn, test.delivered, c.Map)
+
+			c.stream.recordFailedRegistration(conn)
+			if got := c.stream.isHealthy(time.Now()); got != test.isKept {
+				t.Errorf("after a %T, the stream is kept: got %t, want %t", test.delivered, got, test.isKept)
+			}
+		})
 	}
 }
 
