@@ -21,6 +21,7 @@ type fakeCluster struct {
 	version     int
 	store       int  // the store ID of all nodes
 	holdsPolls  bool // long polls end without a change
+	isDown      bool // requests for keys get 503
 	primary     string
 	stopping    string // this node closes each connection after its response
 	urls        map[string]string
@@ -64,6 +65,11 @@ func (m *fakeCluster) handle(name string, w http.ResponseWriter, r *http.Request
 		}
 		fmt.Fprintf(w, `{"version":%d,"nodes":[%s]}`, m.version, strings.Join(nodes, ","))
 	default:
+		if m.isDown {
+			problem(http.StatusServiceUnavailable, "unavailable")(w, r)
+			return
+		}
+
 		m.keyRequests[name].Add(1)
 		role := map[string]string{"n1": "replica", "n2": "replica"}[name]
 		if name == m.primary {

@@ -180,19 +180,49 @@ func TestDirectRoutingLeavesOldCluster(t *testing.T) {
 	}
 }
 
-// A client in use renews its map before that expires, so no request takes the way through a configured server.
-func TestBusyClientKeepsRoutingDirectly(t *testing.T) {
+// A client in use renews its map before that expires, and an idle one waits for the next, so no request takes the way
+// through a configured server.
+func TestClientKeepsRoutingDirectly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, c := newMovingName(t)
-		for range 100 {
-			if _, err := c.Put(t.Context(), "k", []byte("v")); err != nil {
-				t.Fatal(err)
+		for _, pause := range []time.Duration{time.Second, time.Minute} {
+			for range 100 {
+				if _, err := c.Put(t.Context(), "k", []byte("v")); err != nil {
+					t.Fatal(err)
+				}
+				pass(pause)
 			}
-			pass(time.Second)
+			if got := n.old.keyRequests["n2"].Load(); got != 0 {
+				t.Errorf("with pauses of %v, %d writes went to the configured server, want none", pause, got)
+			}
 		}
-		if got := n.old.keyRequests["n2"].Load(); got != 0 {
-			t.Errorf("%d writes went to the configured server, want none", got)
+	})
+}
+
+// A write with a long deadline is retried during a restore. The old cluster returns before the new one opens.
+func TestRetriesLeaveOldCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n, c := newMovingName(t)
+		n.old.isDown = true
+		n.restored.isDown = true
+		open := func(m *fakeCluster) {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			m.isDown = false
+		}
+		time.AfterFunc(time.Second, func() { n.isMoved.Store(true) })
+		time.AfterFunc(32*time.Second, func() { open(n.old) })
+		time.AfterFunc(time.Minute, func() { open(n.restored) })
+
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+		defer cancel()
+		if _, err := c.Put(ctx, "k", []byte("v")); err != nil {
+			t.Fatal(err)
+		}
+		if n.old.keyRequestCount() != 0 {
+			t.Error("the old cluster has acknowledged the write")
 		}
 	})
 }
