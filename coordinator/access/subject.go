@@ -117,9 +117,9 @@ func (p *Policy) checkSubjectsStayRevoked(next *Issuer) error {
 				"first run holdfast cert revoke %s, and do the same for the other revoked subjects of role %s",
 				ErrInvalid, r.Subject, renamed, role)
 		}
-		return fmt.Errorf("%w: %s is revoked, but no issuer has the role %s; if this issuer had it before, "+
-			"keep that role or first run holdfast cert revoke %s; otherwise run holdfast cert unrevoke %[2]s; "+
-			"do the same for the other revoked subjects of that role", ErrInvalid, r.Subject, role, renamed)
+		return fmt.Errorf("%w: %s is revoked, but role %s has no issuer, and this one may have had it before; "+
+			"keep that role, or first run holdfast cert revoke %s; unrevoke the old name only if its tokens have expired; "+
+			"holdfast cert revoked lists the other subjects of that role", ErrInvalid, r.Subject, role, renamed)
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ func TestStatusOutlivesCoordinators(t *testing.T) {
 	for _, m := range c.Coordinators {
 		must(t, m.Kill())
 	}
-	waitForExitCode(t, c.Nodes[:1], 6, []string{"Node n4 is down", "No coordinator leads", "s old, and cannot change", "Start c1, c2 and c3"}, "status")
+	waitForExitCode(t, c.Nodes[:1], 6, []string{"Node n4 is down", "No coordinator leads", "s old. Neither", "Start c1, c2 and c3"}, "status")
 	var events mapjson.Events
 	must(t, c.Nodes[0].Get(t.Context(), "/v1/events?kind=failover", &events))
 	if !slices.ContainsFunc(events.Events, func(e mapjson.Event) bool { return e.Subject == "n4" && strings.Contains(e.Text, "new primary") }) {

@@ -29,6 +29,7 @@ func (d *Detector) RecordMapComparison(now time.Duration, node partition.NodeID,
 // AllMapsCompared reports whether every node is known to hold a map from the coordinators' history.
 // Until then a new leader must not change the map. Once true, the result stays true until the next
 // call of BecameLeader. A node that is known to be dead, or silent for mapCompareTimeout, does not delay the result.
+// Replaced nodes count too, because the map that calls them replaced may itself be the old one.
 func (d *Detector) AllMapsCompared(now time.Duration, m *partition.Map) bool {
 	d.ensureStarted(now)
 	if d.mapsCompared {

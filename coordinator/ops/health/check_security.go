@@ -154,7 +154,7 @@ func checkRBACPolicyChanges(v *view) findings {
 		Runbook:  "The RBAC policy cannot be changed",
 		Title:    "Users, tokens and roles cannot be changed.",
 		Detail:   sentence("The leader rejects changes: " + v.report.RBACPolicyBlocked),
-		ToDo:     "Start the nodes that are down, or remove those that will not return.",
+		ToDo:     "Start the nodes that are down. If they will not return, remove them as the runbook says.",
 		Wait:     "Changes work again as soon as enough nodes are connected.",
 		Risk:     "No token or certificate can be revoked, and new keys of an issuer are not adopted.",
 	}}
