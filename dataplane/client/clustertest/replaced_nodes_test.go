@@ -208,16 +208,17 @@ func (c *agedCluster) waitRevokedAt(ids ...partition.NodeID) {
 }
 
 func (c *agedCluster) rejectsStolen(id partition.NodeID) bool {
-	n := c.node(id)
-	if n == nil {
-		return false
-	}
-	r, _ := http.NewRequestWithContext(c.t.Context(), http.MethodGet, "http://"+n.HTTPAddr()+"/v1/cluster", http.NoBody)
+	return c.node(id) != nil && c.statusOf(id, http.MethodGet, "/v1/cluster") == http.StatusUnauthorized
+}
+
+// statusOf sends a request with the stolen token to a node, and returns the status of the response.
+func (c *agedCluster) statusOf(id partition.NodeID, method, path string) int {
+	r, _ := http.NewRequestWithContext(c.t.Context(), method, "http://"+c.node(id).HTTPAddr()+path, http.NoBody)
 	r.Header.Set("Authorization", "Bearer "+c.stolen)
 	response, err := memnet.NewHTTPClient().Do(r)
 	must(c.t, err)
 	defer response.Body.Close()
-	return response.StatusCode == http.StatusUnauthorized
+	return response.StatusCode
 }
 
 // wantBlocked checks that the RBAC policy cannot be changed, and that the status says so.
@@ -257,6 +258,34 @@ func TestReplacedNodesDoNotCount(t *testing.T) {
 		c.stop("n5")
 		c.waitForReplicasAt([]partition.NodeID{"n1", "n6", "n7"})
 		c.waitRevokedAt("n1")
+	})
+}
+
+// A replaced node that reaches its peers again, but no coordinator, must learn from them that it is no longer a
+// primary. It is ready, so it would otherwise fail a share of its clients' requests for as long as that lasts.
+func TestReplacedNodeServesWithoutCoordinator(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startAgedCluster(t)
+		c.start("n1")
+		c.starts.Wait()
+		peers := []string{"n1", "n6", "n7"}
+		for _, other := range append(peers, "c1") {
+			c.group.Network.CutBoth("n5", other)
+		}
+		c.waitForReplicasAt([]partition.NodeID{"n1", "n6", "n7"})
+		<-time.After(time.Minute) // the connections time out
+
+		for _, other := range peers {
+			c.group.Network.Heal("n5", other)
+			c.group.Network.Heal(other, "n5")
+		}
+		<-time.After(10 * time.Second)
+		for i := range 16 {
+			if got := c.statusOf("n5", http.MethodPut, fmt.Sprint("/v1/kv/", i)); got != http.StatusCreated {
+				t.Errorf("write %d: got status %d, want 201", i, got)
+			}
+		}
 	})
 }
 

@@ -142,6 +142,16 @@ func TestReplacedNodeIsNotDialed(t *testing.T) {
 		t.Error("got a link to a replaced node without replicas")
 	}
 
+	l.countInbound("n2", 1)
+	l.SetMap(m)
+	if l.Get("n2", Data) == nil {
+		t.Error("got no link to a replaced node that is connected")
+	}
+	l.countInbound("n2", -1)
+	if l.Get("n2", Data) != nil {
+		t.Error("got a link to a replaced node after its connection has ended")
+	}
+
 	l.SetMap(twoNodes)
 	if l.Get("n2", Data) == nil {
 		t.Error("got no link to a node that has returned")
