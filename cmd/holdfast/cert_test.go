@@ -186,8 +186,8 @@ func TestSigningWithAgedCA(t *testing.T) {
 				dir := t.TempDir()
 				terminal, output := c.terminal(append(strings.Fields(command), dir)...)
 				code := runCommand(t.Context(), terminal, nil)
-				if mentionsCA := strings.Contains(output.String(), "the CA expire"); code != wantCode || mentionsCA != (want != "") ||
-					!strings.Contains(output.String(), want) {
+				mentionsCA := strings.Contains(output.String(), "the CA expire")
+				if code != wantCode || mentionsCA != (want != "") || !strings.Contains(output.String(), want) {
 					t.Errorf("%s: got exit code %d and %q, want %d and %q", command, code, output, wantCode, want)
 				}
 				if files, _ := os.ReadDir(dir); code != exitOK && len(files) > 0 {

@@ -45,7 +45,7 @@ func NewClaims(signer *Signer, subject string, validFrom, expiresAt Time) (*Clai
 
 	return &Claims{
 		signer:    signer,
-		name:      subjectPrefix + signer.Role + "/" + EncodeSubject(subject),
+		name:      SubjectName(signer.Role, EncodeSubject(subject)),
 		validFrom: validFrom,
 		expiresAt: expiresAt,
 	}, nil
@@ -107,7 +107,7 @@ func (p *Policy) checkSubjectsStayRevoked(next *Issuer) error {
 
 	for _, r := range p.Revocations {
 		role, subject, hasRole := SplitSubjectName(r.Subject)
-		renamed := subjectPrefix + next.Role + "/" + subject
+		renamed := SubjectName(next.Role, subject)
 		if !hasRole || !mayHaveHad(role) || p.IsRevoked(renamed, "" /* serial */) || p.isRevokedAtAllIssuers(subject) {
 			continue
 		}
@@ -123,6 +123,9 @@ func (p *Policy) checkSubjectsStayRevoked(next *Issuer) error {
 	}
 	return nil
 }
+
+// SubjectName returns "subject/ROLE/NAME", which identifies a subject of the issuer with that role.
+func SubjectName(role, subject string) string { return subjectPrefix + role + "/" + subject }
 
 // SplitSubjectName returns the parts of "subject/ROLE/NAME". It returns false for any other revoked name.
 func SplitSubjectName(name string) (role, subject string, ok bool) {

@@ -201,7 +201,8 @@ func TestRecreatedIssuerKeepsSubjectsRevoked(t *testing.T) {
 	moved := web
 	moved.Role = "next"
 	for _, deletion := range []Change{DeleteIssuer{web.Name}, DeleteRole{Name: "web", Force: true}} {
-		if _, err := admitAll(p, deletion, SetIssuer{moved}); err == nil || !strings.Contains(err.Error(), "revoke subject/next/eve") {
+		_, err := admitAll(p, deletion, SetIssuer{moved})
+		if err == nil || !strings.Contains(err.Error(), "revoke subject/next/eve") {
 			t.Errorf("after %+v: got %v, want the advice to revoke eve for the new role", deletion, err)
 		}
 		if _, err := admitAll(p, deletion, roleWith("web"), SetIssuer{web}); err != nil {

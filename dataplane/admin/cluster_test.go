@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/backup/restore"
@@ -124,5 +125,41 @@ func TestRestoredPolicyKeepsWhatExists(t *testing.T) {
 	revoked := must(demo.admin.Revocations(ctx)).Revoked
 	if len(revoked) != 1 || revoked[0].Subject != "client/former" {
 		t.Errorf("got revocations %v, want only client/former", revoked)
+	}
+}
+
+// The cluster knows one issuer of the backup as it was, and another under a new role. The third cannot be added,
+// because its role is taken, but the subjects of the other two must be revoked by then.
+func TestRestoredPolicyRevokesSubjectsOfExistingIssuers(t *testing.T) {
+	t.Parallel()
+	demo := startDemoCluster()
+	defer demo.stop()
+	ctx := t.Context()
+	key := must(signedtoken.GenerateKey())
+	for name, role := range map[string]string{"same": "staff", "moved": "next", "other": "taken"} {
+		must(demo.admin.SetRole(ctx, access.Role{Name: role}))
+		must(demo.admin.SetIssuer(ctx, adminjson.SetIssuer{Name: name, Audience: "hf", Role: role, Keys: key.KeySet()}))
+	}
+
+	keys := []access.PublicKey{key.Public}
+	saved := &access.Policy{
+		Issuers: []access.Issuer{
+			{Name: "conflict", Audience: "hf", Role: "taken", Keys: keys},
+			{Name: "moved", Audience: "hf", Role: "web", Keys: keys},
+			{Name: "same", Audience: "hf", Role: "staff", Keys: keys},
+		},
+		Revocations: []access.Revocation{{Subject: "subject/staff/bob"}, {Subject: "subject/web/ada"}},
+	}
+	policy := restore.Policy{Cluster: demo.admin, Applied: func(*adminjson.RBACPolicyResult) {}}
+	if err := policy.Merge(ctx, saved); err == nil {
+		t.Error("got no error for an issuer whose role is taken")
+	}
+
+	var got []string
+	for _, r := range must(demo.admin.Revocations(ctx)).Revoked {
+		got = append(got, string(r.Subject))
+	}
+	if want := []string{"subject/next/ada", "subject/staff/bob"}; !slices.Equal(got, want) {
+		t.Errorf("got the revocations %v, want %v", got, want)
 	}
 }

@@ -100,7 +100,8 @@ func TestEveryNodeAndThenTheClusterIsReplaced(t *testing.T) {
 
 	// Only the writes between the backup and the client's move may be missing.
 	stored := map[string]bool{}
-	for item, err := range newClient(t, client.Config{Certificates: restored.Client}, restored.Nodes...).List(t.Context(), "app/") {
+	admin := newClient(t, client.Config{Certificates: restored.Client}, restored.Nodes...)
+	for item, err := range admin.List(t.Context(), "app/") {
 		must(t, err)
 		stored[item.Key] = true
 	}
