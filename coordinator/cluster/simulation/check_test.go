@@ -108,8 +108,9 @@ func (w *world) checkReplicas(when string) {
 	}
 }
 
-// checkDrop is called before a process deletes its data of a partition. lineage is that of the data.
-func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, lineage uint32) {
+// checkDrop is called before a process deletes its data of a partition. lineage is that of the data, and
+// beganWith is the map at the start of the hook.
+func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, lineage uint32, beganWith *partition.Map) {
 	w.trace.add("%s deletes %v", p.name, id)
 	w.mu.Lock()
 	w.counts.drops++
@@ -125,6 +126,9 @@ func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, line
 	}
 
 	m := p.client.Map()
+	if p.isInOnMap.Load() {
+		m = beganWith // a newer map cancels the hook only after OnMap has returned
+	}
 	conf, _ := m.Partition(id)
 	if ctx.Err() != nil {
 		return // the conditions were met when the hook began
