@@ -267,12 +267,13 @@ func TestReplacedNodeServesWithoutCoordinator(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startAgedCluster(t)
-		c.start("n1")
-		c.starts.Wait()
 		peers := []string{"n1", "n6", "n7"}
 		for _, other := range append(peers, "c1") {
 			c.group.Network.CutBoth("n5", other)
 		}
+
+		// n1 returns after the cut, so that n1 and n5 each have a map in which the other one is replaced.
+		c.start("n1")
 		c.waitForReplicasAt([]partition.NodeID{"n1", "n6", "n7"})
 		<-time.After(time.Minute) // the connections time out
 

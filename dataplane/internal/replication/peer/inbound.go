@@ -31,11 +31,9 @@ type Listener struct {
 
 // Listen accepts connections of other nodes at an address, and replies to the address checks of
 // coordinators. Handshakes are rejected until the node has joined its cluster.
-func Listen(addr string, links *Links, node Handler) (*Listener, error) {
-	c := links.Config
+func Listen(addr string, c Config, node Handler) (*Listener, error) {
 	h := &inboundHandler{
 		Config:  c,
-		links:   links,
 		node:    node,
 		open:    map[transport.Conn]struct{}{},
 		replies: newReplyMemory(c.bufferBytes()),
@@ -77,7 +75,6 @@ func (l *Listener) SetMap(m *partition.Map) { l.handler.closeDeparted(m) }
 // inboundHandler handles the connections that other nodes open. It implements transport.Handler.
 type inboundHandler struct {
 	Config
-	links    *Links
 	node     Handler
 	replies  *replyMemory
 	sessions atomic.Uint64 // the number of accepted sessions
@@ -132,10 +129,9 @@ func (h *inboundHandler) Up(c transport.Conn) {
 	h.mu.Lock()
 	h.open[c] = struct{}{}
 	h.mu.Unlock()
-	if s, ok := c.Identity().(*Session); ok {
+	if s, ok := c.Identity().(*Session); ok { // SetMap may have run since the handshake
 		s.conn = c
-		h.links.countInbound(s.Peer.Node, 1)
-		h.closeUnlessInMap(c, s, h.Cluster.Map()) // SetMap may have run since the handshake
+		h.closeUnlessInMap(c, s, h.Cluster.Map())
 	}
 }
 
@@ -144,12 +140,8 @@ func (h *inboundHandler) Down(c transport.Conn, _ error) {
 	h.mu.Lock()
 	delete(h.open, c)
 	h.mu.Unlock()
-
-	if s, ok := c.Identity().(*Session); ok {
-		h.links.countInbound(s.Peer.Node, -1)
-		if s.class == Bulk {
-			h.node.Snapshots().SessionClosed(s)
-		}
+	if s, ok := c.Identity().(*Session); ok && s.class == Bulk {
+		h.node.Snapshots().SessionClosed(s)
 	}
 }
 

@@ -70,8 +70,7 @@ func (c *closedConn) Close() error { c.closed = true; return nil }
 // A node that was removed loses the connections that it has opened.
 func TestRemovedNodeIsDisconnected(t *testing.T) {
 	t.Parallel()
-	config := Config{Cluster: testCluster{twoNodes}, Logger: slog.New(slog.DiscardHandler)}
-	h := &inboundHandler{Config: config, links: NewLinks(config, nil)}
+	h := &inboundHandler{Config: Config{Cluster: testCluster{twoNodes}, Logger: slog.New(slog.DiscardHandler)}}
 	s := &Session{Peer: peerOf("n2", 22, 7)}
 	conn := &closedConn{}
 	if !h.revalidate(conn, s) || conn.closed {

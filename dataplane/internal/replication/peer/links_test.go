@@ -132,28 +132,26 @@ func TestReplacedNodeIsNotDialed(t *testing.T) {
 
 	m.Partitions = []partition.Configuration{{Learners: []partition.Replica{{Node: "n2"}}}}
 	l.SetMap(m)
-	if l.Get("n2", Data) == nil {
+	if !l.Has("n2") {
 		t.Error("got no link to a replaced node that still has a replica")
 	}
 
 	m.Partitions = nil
 	l.SetMap(m)
-	if l.Get("n2", Data) != nil {
+	if l.Has("n2") {
 		t.Error("got a link to a replaced node without replicas")
 	}
 
-	l.countInbound("n2", 1)
-	l.SetMap(m)
 	if l.Get("n2", Data) == nil {
-		t.Error("got no link to a replaced node that is connected")
+		t.Error("got no link to a replaced node for a message to it")
 	}
-	l.countInbound("n2", -1)
-	if l.Get("n2", Data) != nil {
-		t.Error("got a link to a replaced node after its connection has ended")
+	l.SetMap(m)
+	if l.Has("n2") {
+		t.Error("got a link to a replaced node that had not connected by the next map")
 	}
 
 	l.SetMap(twoNodes)
-	if l.Get("n2", Data) == nil {
+	if !l.Has("n2") {
 		t.Error("got no link to a node that has returned")
 	}
 }
