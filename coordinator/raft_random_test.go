@@ -371,10 +371,27 @@ func (s *raftSchedule) checkAllMembers() {
 // commitAtLeader waits until one of some members leads, and has committed a command.
 func (s *raftSchedule) commitAtLeader(members []*coordinator.Coordinator, command state.Command) {
 	s.t.Helper()
+	hasCommitted := false
+	defer func() { // a schedule cannot be replayed, so its failure must explain itself
+		if !hasCommitted {
+			s.describe(members, command)
+		}
+	}()
+
 	what := fmt.Sprintf("a leader among %d of %d members", len(members), len(s.group.IDs))
 	waittest.Within(s.t, time.Minute, what, func() bool {
-		return slices.ContainsFunc(members, func(c *coordinator.Coordinator) bool {
+		hasCommitted = slices.ContainsFunc(members, func(c *coordinator.Coordinator) bool {
 			return c.Leading() && commitWithin(time.Second, c, command) == nil
 		})
+		return hasCommitted
 	})
+}
+
+// describe logs why each of some members cannot commit a command.
+func (s *raftSchedule) describe(members []*coordinator.Coordinator, command state.Command) {
+	s.t.Logf("the members are %v, and the committed voters %v", s.group.IDs, s.checker.committedVoters())
+	for _, c := range members {
+		s.t.Logf("%s: term %d, voters %v, leading: %t, stopped by: %v, commit: %v",
+			c.ID(), c.Term(), c.Voters(), c.Leading(), c.Err(), commitWithin(time.Second, c, command))
+	}
 }
