@@ -60,6 +60,9 @@ func documentedProblems(t *testing.T) map[string]bool {
 	for _, item := range openapitest.Load(t).Paths.Map() {
 		for _, operation := range item.Operations() {
 			for status, response := range operation.Responses.Map() {
+				if status == "4XX" || status == "5XX" {
+					status = "default"
+				}
 				if body := response.Value.Content["application/problem+json"]; body != nil {
 					for _, code := range codes(body.Schema.Value) {
 						problems[status+" "+code] = true
