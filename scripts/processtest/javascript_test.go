@@ -17,7 +17,12 @@ func runNodeTool(t *testing.T, dir, program string, args ...string) {
 	if _, err := exec.LookPath(program); err != nil {
 		t.Skip("needs " + program)
 	}
+	runTool(t, dir, program, args...)
+}
 
+// runTool runs a program in a directory, and fails the test with its output unless it succeeds.
+func runTool(t *testing.T, dir, program string, args ...string) {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
@@ -53,6 +58,7 @@ func TestTypeScriptClients(t *testing.T) {
 	must(t, err)
 
 	runNodeTool(t, dir, "node", "node_modules/.bin/openapi-ts", "--input", document)
+	runNodeTool(t, dir, "node", "node_modules/.bin/openapi-typescript", document, "--output", "schema.d.ts")
 	runNodeTool(t, dir, "node", "node_modules/.bin/tsc")
 
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})

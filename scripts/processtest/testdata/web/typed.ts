@@ -1,5 +1,7 @@
-// TestTypeScriptClients compiles and runs this file. It uses a client generated from openapi.yaml, and holdfast.d.ts.
+// TestTypeScriptClients compiles and runs this file. It uses two clients generated from openapi.yaml, and holdfast.d.ts.
+import createClient from "openapi-fetch";
 import * as api from "./generated/index.js";
+import type { paths } from "./schema.js";
 import { escapeSubject, Holdfast, Rejection } from "@holdfast-io/client";
 
 declare const process: { argv: string[]; exit(): never };
@@ -44,6 +46,22 @@ expect((await store.transact({ checks: [{ key: "n", value: "2" }], then: [increm
 const batch = await api.runBatch({ ...options, body: { operations: [{ op: "get", key: "n" }] } });
 expect(batch.data.results[0].value, "4");
 expect((await api.listKeys({ ...options, query: { prefix: "a/" } })).data.items.length, 5);
+
+// openapi-fetch types an error as the union of all error bodies, so error.code compiles only if each is a problem.
+const fetcher = createClient<paths>({ baseUrl });
+const absent = await fetcher.GET("/v1/kv/{key}", { params: { path: { key: "absent" } } });
+expect(absent.error?.code, "key-not-found");
+const created = await fetcher.PUT("/v1/kv/{key}", {
+  params: { path: { key: "fetched" } },
+  body: "hi",
+  bodySerializer: (body) => body,
+  headers: { "Content-Type": "text/plain" },
+});
+expect(created.error?.code, undefined);
+const fetched = await fetcher.GET("/v1/kv/{key}", { params: { path: { key: "fetched" } }, parseAs: "text" });
+expect(fetched.data, "hi");
+const rejected = await fetcher.POST("/v1/txn", { body: { then: [{ op: "touch", key: "n" }] } });
+expect(rejected.error?.code, "bad-operation");
 
 const key = `users/{${escapeSubject("a|b")}}/`;
 const etag = await store.put(key, new Uint8Array(3), { ttl: "1h", ifAbsent: true });
