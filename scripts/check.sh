@@ -213,14 +213,19 @@ ci() {
 many_partitions='^TestPrimariesOfManyPartitionsReturn$'
 many_nodes='^TestManyNodesJoinAndLoseZone$'
 
+# These download and build generators, which is too slow for make ci. As a stage of their own they run every night,
+# whereas two of the three variants below would skip them.
+generated_clients='^TestGeneratedGoClient$|^TestTypeScriptClients$'
+
 # process_variant NAME runs the process tests in one of their three variants.
 process_variant() {
+  local in_other_stages="$many_partitions|$many_nodes|$generated_clients"
   case $1 in
     plain)
-      scripts/test.sh process -skip "$many_partitions|$many_nodes"
+      scripts/test.sh process -skip "$in_other_stages"
       ;;
     certificates) # some tests skip themselves because they need connections without certificates
-      HOLDFAST_TEST_SECURE=1 HOLDFAST_BACKUP_KEYS=2000 SKIPPED='' scripts/test.sh process -skip "$many_partitions|$many_nodes"
+      HOLDFAST_TEST_SECURE=1 HOLDFAST_BACKUP_KEYS=2000 SKIPPED='' scripts/test.sh process -skip "$in_other_stages"
       ;;
     pauses) # all Go tests of make ci that use real time
       local -x PAUSES=1 HOLDFAST_NIGHTLY=
@@ -250,6 +255,7 @@ nightly() {
   local ending=${endings[ROTATION % 2]} other_ending=${endings[1 - ROTATION % 2]}
 
   stage site make docs # make ci does not build it, so its failures are likely and should show early
+  stage generated-clients scripts/test.sh process -run "$generated_clients"
   stage unit-tests scripts/test.sh unit
   stage simulation go run ./scripts/simulate -minutes 4
   in_background nightly_background
