@@ -177,16 +177,21 @@ func (r *fakeReader) Skip(p watch.Poll) ([]watch.Batch, error) {
 	return result.Batches, nil
 }
 
-func (r *fakeReader) Wait(ready <-chan struct{}, atMost time.Duration) (bool, error) {
-	timer := time.NewTimer(atMost)
-	defer timer.Stop()
+func (r *fakeReader) Await(ready <-chan struct{}) error {
 	select {
 	case <-ready:
-		return true, nil
-	case <-timer.C:
-		return false, nil
+		return nil
 	case <-r.ctx.Done():
-		return false, context.Cause(r.ctx)
+		return context.Cause(r.ctx)
+	}
+}
+
+func (r *fakeReader) Sleep(d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-r.ctx.Done():
+		return context.Cause(r.ctx)
 	}
 }
 

@@ -119,18 +119,19 @@ func (r *reader) Skip(p watch.Poll) ([]watch.Batch, error) {
 	return r.fetcher.skip(r.ctx, p)
 }
 
-func (r *reader) Wait(ready <-chan struct{}, atMost time.Duration) (hasToken bool, _ error) {
-	timer := time.NewTimer(atMost)
-	defer timer.Stop()
+func (r *reader) Await(ready <-chan struct{}) error { return receive(r, ready) }
+
+func (r *reader) Sleep(d time.Duration) error { return receive(r, time.After(d)) }
+
+// receive waits for a value from a channel, or returns why the watch must end.
+func receive[T any](r *reader, c <-chan T) error {
 	select {
-	case <-ready:
-		return true, nil
-	case <-timer.C:
-		return false, nil
+	case <-c:
+		return nil
 	case <-r.ctx.Done():
-		return false, context.Cause(r.ctx)
+		return context.Cause(r.ctx)
 	case <-r.stopped:
-		return false, r.fenced()
+		return r.fenced()
 	}
 }
 

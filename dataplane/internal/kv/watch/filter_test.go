@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
@@ -19,11 +20,11 @@ func TestResumeAfterUnrelatedChanges(t *testing.T) {
 		want            string
 		cost            int64
 	}{
-		"few changes":      {true, 1, 100, "bookmark | a0=2", 100},
-		"without contents": {false, 1, many, "bookmark | a0=2", many},
-		"small contents":   {true, 1, many, "bookmark | resync | item a0=2 | synced", maxReadCost},
-		"cheap replay":     {true, 1, 2 * maxReadCost, "bookmark | a0=2", 2 * maxReadCost},
-		"large contents":   {true, 3, many, "bookmark | a0=2", many},
+		"few changes":      {true, 1, 100, "a0=2 | bookmark", 100},
+		"without contents": {false, 1, many, "a0=2 | bookmark", many},
+		"small contents":   {true, 1, many, "resync | item a0=2 | synced", maxReadCost},
+		"cheap replay":     {true, 1, 2 * maxReadCost, "a0=2 | bookmark", 2 * maxReadCost},
+		"large contents":   {true, 3, many, "a0=2 | bookmark", many},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(t *testing.T, w *world) {
@@ -82,9 +83,9 @@ func TestPollsNameOnlyNewTargets(t *testing.T) {
 			sources.EndPoll(w.hub, "n2", p, ok)
 		}
 
-		defer w.hub.join(Target{Text: "a", IsKey: true}, severalCallers).leave()
+		defer w.hub.join(Target{Text: "a", IsKey: true}, severalCallers, time.Now()).leave()
 		want("at first", 1, true)
-		second := w.hub.join(Target{Text: "b"}, severalCallers)
+		second := w.hub.join(Target{Text: "b"}, severalCallers, time.Now())
 		want("after a new watch", 1, true)
 		want("without a change", 0, true)
 		subscriber = Subscriber{}
@@ -100,7 +101,7 @@ func TestPollsNameOnlyNewTargets(t *testing.T) {
 		}
 
 		for i := range 10 * spareTargets {
-			w.hub.join(Target{Text: fmt.Sprint(i)}, severalCallers).leave()
+			w.hub.join(Target{Text: fmt.Sprint(i)}, severalCallers, time.Now()).leave()
 		}
 		if n := len(w.hub.targets.listed); n > 2*spareTargets {
 			t.Errorf("%d targets are listed for one watch", n)
@@ -111,7 +112,7 @@ func TestPollsNameOnlyNewTargets(t *testing.T) {
 // The history may drop unrelated entries while a poll waits. That must not look like missing changes.
 func TestWaitingPollRemembersSkippedEntries(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
-		defer w.hub.join(Target{Text: "{t}a"}, severalCallers).leave()
+		defer w.hub.join(Target{Text: "{t}a"}, severalCallers, time.Now()).leave()
 		w.feed()
 		p := w.beginPoll(NewSources())
 		new(Subscriber).Accept(p)
@@ -139,7 +140,7 @@ func TestWaitingPollRemembersSkippedEntries(t *testing.T) {
 // When its last watch ends, the hub forgets a partition along with its poll, whose reply may still arrive.
 func TestReplyToForgottenPollIsIgnored(t *testing.T) {
 	run(t, func(_ *testing.T, w *world) {
-		first := w.hub.join(Target{Text: "{t}a"}, severalCallers)
+		first := w.hub.join(Target{Text: "{t}a"}, severalCallers, time.Now())
 		w.feed()
 		p := w.beginPoll(NewSources())
 		new(Subscriber).Accept(p)

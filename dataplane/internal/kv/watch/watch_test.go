@@ -63,7 +63,7 @@ func TestResumeReplaysNothing(t *testing.T) {
 		w.put("{t}b", "1")
 		second := w.want(messages, "{t}a=1,{t}b=1")
 		w.put("{t}c", "1")
-		for cursor, want := range map[string]string{first: "bookmark | {t}a=1,{t}b=1,{t}c=1", second: "bookmark | {t}c=1"} {
+		for cursor, want := range map[string]string{first: "{t}a=1,{t}b=1,{t}c=1 | bookmark", second: "{t}c=1 | bookmark"} {
 			c, err := ParseCursor(cursor, 1)
 			if err != nil {
 				t.Fatal(err)
@@ -92,7 +92,7 @@ func TestMissingChangesMakeWatchBeginAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		resumed, _ := w.watch(q)
-		w.want(resumed, "bookmark | resync | item {t}a=2 | synced")
+		w.want(resumed, "resync | item {t}a=2 | synced")
 
 		w.lineage++ // an unsafe recovery
 		w.want(messages, "resync | item {t}a=2 | synced")
@@ -135,7 +135,7 @@ func TestCursorAheadOfHub(t *testing.T) {
 		w.put("{t}a", "1")
 		w.put("{t}b", "1")
 		w.put("{t}c", "1")
-		w.want(resumed, "bookmark | {t}c=1")
+		w.want(resumed, "{t}c=1 | bookmark")
 
 		// No replica reaches this cursor, so the watch begins again after a delay.
 		ahead = &Offsets{First: id, List: []Offset{{w.lineage, 99}}}
@@ -143,7 +143,7 @@ func TestCursorAheadOfHub(t *testing.T) {
 			t.Fatal(err)
 		}
 		resumed, _ = w.watch(Request{Target: Target{Text: "{t}"}, Cursor: c})
-		w.want(resumed, "bookmark")
+		w.want(resumed, "")
 		<-time.After(maxHubDelay)
 		w.want(resumed, "resync | synced")
 	})
@@ -170,9 +170,9 @@ type countingReader struct {
 	waits atomic.Int64
 }
 
-func (r *countingReader) Wait(ready <-chan struct{}, atMost time.Duration) (bool, error) {
+func (r *countingReader) Sleep(d time.Duration) error {
 	r.waits.Add(1)
-	return r.reader.Wait(ready, atMost)
+	return r.reader.Sleep(d)
 }
 
 // A watch that has missed many changes also gets those that come meanwhile, although the messages with them

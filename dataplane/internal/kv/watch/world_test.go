@@ -132,14 +132,21 @@ func (w *world) Skip(p Poll) ([]Batch, error) {
 	return r.Batches, nil
 }
 
-func (w *world) Wait(ready <-chan struct{}, atMost time.Duration) (bool, error) {
+func (w *world) Await(ready <-chan struct{}) error {
 	select {
 	case <-ready:
-		return true, nil
-	case <-time.After(atMost):
-		return false, nil
+		return nil
 	case <-w.stop:
-		return false, errDone
+		return errDone
+	}
+}
+
+func (w *world) Sleep(d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-w.stop:
+		return errDone
 	}
 }
 
