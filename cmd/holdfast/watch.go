@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"iter"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -46,6 +48,9 @@ func (c *watchCommand) Run(ctx context.Context, t *terminal, configured *client.
 	}
 	defer kv.Close()
 
+	notices := &lagNotices{out: t.err}
+	defer notices.stop()
+
 	out := bufio.NewWriter(t.out)
 	for e, err := range c.events(ctx, kv) {
 		if ctx.Err() != nil { // the user has stopped the command
@@ -54,11 +59,40 @@ func (c *watchCommand) Run(ctx context.Context, t *terminal, configured *client.
 		if err != nil {
 			return errors.Join(dataError(err), out.Flush())
 		}
+		if e.IsCurrent() {
+			notices.confirm()
+		}
 		if err := c.print(t, out, &e); err != nil {
 			return errors.Join(dataError(err), out.Flush())
 		}
 	}
 	return out.Flush()
+}
+
+// maxUnconfirmed is how long a watch may go without a confirmation before the user is told. One is due every 10 s.
+const maxUnconfirmed = 15 * time.Second
+
+// lagNotices tells the user when a watch may be out of date, because its silence would look like a lack of changes.
+type lagNotices struct {
+	out   io.Writer
+	timer *time.Timer // prints the warning; nil before the first confirmation
+}
+
+// confirm records that the watch is up to date.
+func (n *lagNotices) confirm() {
+	if n.timer == nil {
+		n.timer = time.AfterFunc(maxUnconfirmed, func() {
+			fmt.Fprintf(n.out, "Changes may be delayed: no node has confirmed this watch for %v. Retrying.\n", maxUnconfirmed)
+		})
+	} else if hasWarned := !n.timer.Reset(maxUnconfirmed); hasWarned {
+		fmt.Fprintln(n.out, "The watch is up to date again.")
+	}
+}
+
+func (n *lagNotices) stop() {
+	if n.timer != nil {
+		n.timer.Stop()
+	}
 }
 
 // withFallbackNodes returns a client that falls back to the cluster's other nodes if those in config fail.
@@ -96,7 +130,7 @@ func (c *watchCommand) events(ctx context.Context, kv *client.Client) iter.Seq2[
 // print writes an event. It flushes changes immediately, but buffers the initial listing.
 func (c *watchCommand) print(t *terminal, out *bufio.Writer, e *client.Event) error {
 	if e.Kind == client.EventBookmark {
-		return nil // a bookmark only advances the position from which the watch resumes
+		return nil // lagNotices reports what bookmarks reveal
 	}
 
 	var err error

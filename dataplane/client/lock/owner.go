@@ -53,7 +53,9 @@ func (k keys) read(ctx context.Context, c *client.Client) (owner Owner, etag str
 }
 
 // Observe yields the current owner of a lock, and then each change. It may skip an owner that held the lock only
-// briefly. It retries through node failures, and ends when ctx is done or after yielding any other error.
+// briefly. It retries through node failures, and ends when ctx is done or after yielding any other error. If its
+// node is cut off from the cluster, it learns of a change up to 30 s late, or not at all unless the client knows another
+// node. Silence therefore does not prove that the last owner still holds the lock.
 func Observe(ctx context.Context, c *client.Client, name string) iter.Seq2[Owner, error] {
 	return func(yield func(Owner, error) bool) {
 		k, err := keysOf(name)
