@@ -12,6 +12,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -90,13 +91,13 @@ func decodeDuration(ctx *kong.DecodeContext, target reflect.Value) error {
 	return nil
 }
 
-// timeToLive is a positive duration, or 0 for the text "none".
+// timeToLive is a positive duration, or client.Forever for the text "none".
 type timeToLive time.Duration
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (t *timeToLive) UnmarshalText(text []byte) error {
 	if string(text) == "none" {
-		*t = 0
+		*t = timeToLive(client.Forever)
 		return nil
 	}
 

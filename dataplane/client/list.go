@@ -35,33 +35,27 @@ func (i Item) aged(arrivedAt time.Time) Item {
 	return i
 }
 
-// WithValues adds the values to a list.
-func WithValues() Option {
-	return func(op *operation) { op.query.Set("values", "true") }
-}
+// WithValues adds the values to a list or a watch.
+func WithValues() Option { return Option{"WithValues", fieldValues, "true"} }
 
 // Delimiter groups the keys that contain text somewhere after the list's prefix, like files in a directory. The list
 // then contains one item per group, whose Key is the group's common prefix.
-func Delimiter(text string) Option {
-	return func(op *operation) { op.query.Set("delimiter", text) }
-}
+func Delimiter(text string) Option { return Option{"Delimiter", fieldDelimiter, text} }
 
 // After starts a list after a key, or after a common prefix.
-func After(key string) Option {
-	return func(op *operation) { op.query.Set("after", key) }
-}
+func After(key string) Option { return Option{"After", fieldAfter, key} }
 
 // PageSize sets how many items the client asks for at a time: 1 to 10,000. The default is 1,000.
-func PageSize(items int) Option {
-	return func(op *operation) { op.query.Set("limit", strconv.Itoa(items)) }
-}
+func PageSize(items int) Option { return Option{"PageSize", fieldLimit, strconv.Itoa(items)} }
 
 // List returns the keys with a prefix in byte order; the prefix "" selects all keys. It fetches them one page
 // at a time. Within a page, the keys of each partition form a consistent snapshot, but the list as a whole
-// does not. The list ends after an error. To resume it, pass the last key to After.
+// does not. The list ends after an error. To resume it, pass the last key to After. List takes the options
+// WithValues, Delimiter, After, PageSize and Stale.
 func (c *Client) List(ctx context.Context, prefix string, options ...Option) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
-		op := newListOperation("list", http.MethodGet, prefix, options)
+		op := newListOperation("list", http.MethodGet, prefix)
+		op.setOptions("List", options)
 		for {
 			page, _, err := doJSON[listPage](ctx, c, op)
 			if err != nil {
@@ -88,9 +82,10 @@ func (c *Client) List(ctx context.Context, prefix string, options ...Option) ite
 
 // DeletePrefix deletes all keys with a non-empty prefix, and returns how many there were. The deletion is not
 // atomic, so keys that are created in the meantime may survive. After an error, some keys may already be deleted,
-// and the call can be retried. The count is too low if a response was lost.
+// and the call can be retried. The count is too low if a response was lost. It takes the options After and PageSize.
 func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Option) (deleted int, err error) {
-	op := newListOperation("delete", http.MethodDelete, prefix, options)
+	op := newListOperation("delete", http.MethodDelete, prefix)
+	op.setOptions("DeletePrefix", options)
 	if prefix == "" {
 		return 0, op.invalidError("the prefix is empty; that would delete all keys")
 	}
@@ -112,8 +107,8 @@ func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Opt
 
 // newListOperation returns a request for the keys with a prefix. A deletion is not retried after an attempt with an
 // unknown outcome, because that attempt could arrive after the retry has succeeded, and delete newer keys.
-func newListOperation(name, method, prefix string, options []Option) *operation {
-	op := newOperation(name, method, listRoute, options)
+func newListOperation(name, method, prefix string) *operation {
+	op := newOperation(name, method, listRoute)
 	op.write = method == http.MethodDelete
 	op.lacksIdempotency = method == http.MethodDelete
 	op.query.Set("prefix", prefix)

@@ -65,32 +65,46 @@ type operation struct {
 	earlier unknownAttempt
 	// isLongPoll means that the server responds after a change, or after maxWait.
 	isLongPoll bool
+	// invalidReason says why the operation must not be sent, or is "".
+	invalidReason string
 }
 
 // newOperation returns a read without a body. Its name is for errors.
-func newOperation(name, method, path string, options []Option) *operation {
-	op := &operation{name: name, method: method, path: path, header: http.Header{}, query: url.Values{}}
-	for _, option := range options {
-		option(op)
-	}
-	return op
+func newOperation(name, method, path string) *operation {
+	return &operation{name: name, method: method, path: path, header: http.Header{}, query: url.Values{}}
 }
 
-// newKeyOperation returns a request for one key. A write gets an Idempotency-Key, unless an option has set one.
-func newKeyOperation(name, method, key string, body []byte, options []Option) *operation {
-	op := newOperation(name, method, keyRoute+url.PathEscape(key), options)
+// setOptions applies the options of a call, which is a key of acceptedFields.
+func (op *operation) setOptions(call string, options []Option) {
+	if op.invalidReason = checkOptions(call, options); op.invalidReason != "" {
+		return
+	}
+	for _, o := range options {
+		if o.field.isHeader() {
+			op.header.Set(string(o.field), o.value)
+		} else {
+			op.query.Set(string(o.field), o.value)
+		}
+	}
+}
+
+// newKeyOperation returns the request of a call for one key. A write gets a random Idempotency-Key, unless an option
+// sets one.
+func newKeyOperation(call, method, key string, body []byte, options []Option) *operation {
+	op := newOperation(strings.ToLower(call), method, keyRoute+url.PathEscape(key))
 	op.key = key
 	op.body = body
 	op.write = method != http.MethodGet
-	if _, hasKey := op.header[idempotencyHeader]; op.write && !hasKey {
+	if op.write {
 		op.header.Set(idempotencyHeader, rand.Text())
 	}
+	op.setOptions(call, options)
 	return op
 }
 
 // newPostOperation returns a request with a JSON body. It counts as a read unless the caller sets write.
-func newPostOperation(name, path string, body []byte, options ...Option) *operation {
-	op := newOperation(name, http.MethodPost, path, options)
+func newPostOperation(name, path string, body []byte) *operation {
+	op := newOperation(name, http.MethodPost, path)
 	op.body = body
 	op.header.Set("Content-Type", "application/json")
 	return op
@@ -105,8 +119,11 @@ func (op *operation) namesKeys() bool {
 	return op.isKeyOperation() || op.path == batchRoute || op.path == txnRoute
 }
 
-// validate checks the header values that options have set.
+// validate checks the options, and the header values that they have set.
 func (op *operation) validate() *Error {
+	if op.invalidReason != "" {
+		return op.invalidError(op.invalidReason)
+	}
 	for name, values := range op.header {
 		if reason := invalidHeaderReason(name, values); reason != "" {
 			return op.invalidError(reason)

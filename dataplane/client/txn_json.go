@@ -9,8 +9,9 @@ import (
 // TxnJSON runs a transaction in the JSON of POST /v1/txn, and returns the JSON of the response. It takes the
 // same options as Txn.Do. To retry the transaction after ErrOutcomeUnknown, use IdempotencyKey.
 func (c *Client) TxnJSON(ctx context.Context, transaction []byte, options ...Option) ([]byte, ResponseInfo, error) {
-	options = append([]Option{IdempotencyKey(rand.Text())}, options...)
-	op := newPostOperation("txn", txnRoute, transaction, options...)
+	op := newPostOperation("txn", txnRoute, transaction)
+	op.header.Set(idempotencyHeader, rand.Text())
+	op.setOptions("Txn", options)
 	op.write = true // the JSON is sent unparsed, so assume that it writes
 	resp, err := c.do(ctx, op)
 	if err != nil {

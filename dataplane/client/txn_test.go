@@ -60,6 +60,18 @@ func TestTxnIsAppliedOnce(t *testing.T) {
 		if err != nil || !contains(response, `"value":"42"`) {
 			t.Errorf("in JSON: got %s, %v, want 42", response, err)
 		}
+
+		named := c.Txn().Then(client.IncrementOp(key, 1))
+		transport.lose.Store(1000)
+		_, _ = named.Do(t.Context(), client.IdempotencyKey("first"))
+		transport.lose.Store(0)
+		_, err = named.Do(t.Context(), client.IdempotencyKey("second"))
+		if !errors.Is(err, client.ErrInvalid) || !errors.Is(err, client.ErrOutcomeUnknown) {
+			t.Errorf("retried under another name: got %v, want that it is invalid, and the outcome still unknown", err)
+		}
+		if r, err := named.Do(t.Context()); err != nil || r.Results[0].Sum != 43 {
+			t.Errorf("retried without its name: got %+v, %v, want sum 43", r, err)
+		}
 	})
 }
 
