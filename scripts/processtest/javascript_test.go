@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"testing"
 	"time"
 
@@ -59,10 +60,25 @@ func TestTypeScriptClients(t *testing.T) {
 
 	runNodeTool(t, dir, "node", "node_modules/.bin/openapi-ts", "--input", document)
 	runNodeTool(t, dir, "node", "node_modules/.bin/openapi-typescript", document, "--output", "schema.d.ts")
+	must(t, os.WriteFile(filepath.Join(dir, "guide.ts"), scriptOfGuide(t), 0o600))
 	runNodeTool(t, dir, "node", "node_modules/.bin/tsc")
 
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
 	runNodeTool(t, dir, "node", "typed.js", c.Nodes[0].URL())
+}
+
+// scriptOfGuide returns the script of the first page in browsers.md that imports holdfast.js, as it would be in a project
+// that has installed the package.
+func scriptOfGuide(t *testing.T) []byte {
+	t.Helper()
+	guide, err := os.ReadFile("../../docs/use/browsers.md")
+	must(t, err)
+
+	script := regexp.MustCompile(`(?s)import \{ Holdfast \} from "\./holdfast\.js";(.*?)</script>`).FindSubmatch(guide)
+	if script == nil {
+		t.Fatal("browsers.md has no script that imports holdfast.js")
+	}
+	return append([]byte(`import { Holdfast } from "@holdfast-io/client";`), script[1]...)
 }
 
 func TestJavaScriptClientBacksOff(t *testing.T) {

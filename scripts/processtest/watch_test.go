@@ -2,6 +2,10 @@ package processtest
 
 import (
 	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
 	"strconv"
 	"sync"
 	"testing"
@@ -9,6 +13,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/network"
 )
 
 // A client that watches keys gets every value once and in order while nodes are killed, and a mirror ends with
@@ -93,4 +98,79 @@ func TestWatchesSurviveKills(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// n3 is cut off from its cluster, but not from the command and holdfast.js. They must report that they are behind, and
+// get the change if they know another node.
+func TestWatchersAtNodeThatIsCutOff(t *testing.T) {
+	plainOnly(t)
+	nightlyOnly(t)
+	if _, err := exec.LookPath("node"); err != nil || os.Geteuid() != 0 {
+		t.Skip("it needs root and node")
+	}
+	t.Parallel()
+
+	for stream, maxAge := range map[string]string{"established": "10m", "resumed": "5s"} {
+		t.Run(stream, func(t *testing.T) {
+			t.Parallel()
+			links, err := network.New()
+			must(t, err)
+			t.Cleanup(func() { must(t, links.Close()) })
+			flags := []string{"--max-connection-age", maxAge}
+			c := start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 8, Place: links.Place, NodeFlags: flags})
+			healthy, cutOff := c.Nodes[0], c.Nodes[2]
+			mustRun(t, c.Nodes[:1], "put", "flags/a", "old")
+
+			command := func(servers ...*cluster.Member) *cluster.Process {
+				args := []string{cutOff.Args[0], "watch", "--initial", "--values", "--prefix", "flags/"}
+				for _, server := range servers {
+					args = append(args, "--server", server.URL())
+				}
+				return startWatcher(t, args...)
+			}
+			script := func(urls ...string) *cluster.Process {
+				return startWatcher(t, append([]string{"node", "testdata/web/follow.js"}, urls...)...)
+			}
+			earlyCommand := command(cutOff) // it discovers the other nodes
+			earlyScript := script(cutOff.URL(), healthy.URL())
+			lonelyScript := script(cutOff.URL())
+			waitForOutput(t, "old", earlyCommand, earlyScript, lonelyScript)
+
+			for _, other := range []string{"c1", "n1", "n2"} {
+				links.Cut("n3", other)
+				links.Cut(other, "n3")
+			}
+			mustRun(t, c.Nodes[:1], "put", "--timeout", "1m", "flags/a", "new")
+			lateCommand := command(cutOff, healthy)
+			lateScript := script(cutOff.URL(), healthy.URL())
+
+			waitForOutput(t, "new", earlyCommand, earlyScript, lateCommand, lateScript)
+			waitForOutput(t, "(?s)Changes may be delayed.*new.*up to date again", earlyCommand)
+			waitForOutput(t, "behind", lonelyScript)
+
+			links.HealAll()
+			waitForOutput(t, "(?s)behind.*new.*bookmark", lonelyScript)
+		})
+	}
+}
+
+func startWatcher(t *testing.T, args ...string) *cluster.Process {
+	t.Helper()
+	p := &cluster.Process{Name: filepath.Base(args[0]), Args: args, Log: filepath.Join(t.TempDir(), "log")}
+	must(t, p.Start())
+	t.Cleanup(func() { p.Stop(time.Second) })
+	return p
+}
+
+// waitForOutput waits until the output of each process matches a regular expression.
+func waitForOutput(t *testing.T, pattern string, processes ...*cluster.Process) {
+	t.Helper()
+	for _, p := range processes {
+		waitUntil(t, 2*time.Minute, fmt.Sprintf("%v prints %s", p.Args, pattern), func() error {
+			if output := p.LogTail(100); !regexp.MustCompile(pattern).MatchString(output) {
+				return fmt.Errorf("it has printed: %s", output)
+			}
+			return nil
+		})
+	}
 }

@@ -106,6 +106,23 @@ describe("a watch", () => {
     assert.deepEqual(await watchDelays(t, 7, steps), [500, 500, 1000, 2000, 500, 500, 1000]);
   });
 
+  it("leaves a node that stays behind, and is more patient with the next", async (t) => {
+    const { client } = simulate(t, [stream(...times(9, { events: [{ type: "bookmark", behind: [3] }] }))]);
+    let now = 0;
+    Date.now.mock.mockImplementation(() => now);
+
+    const bookmarks = [];
+    for await (const { type, behind } of client.watch("k")) {
+      if (type === "connected" && bookmarks.push(0) === 4) break;
+      if (type === "bookmark") {
+        assert.deepEqual(behind, [3]);
+        bookmarks[bookmarks.length - 1]++;
+        now += 10_000;
+      }
+    }
+    assert.deepEqual(bookmarks, [2, 3, 6, 0]);
+  });
+
   it("waits as long as the node asks", async (t) => {
     assert.deepEqual(await watchDelays(t, 2, [stream({ events: [end(8)] })]), [8000, 8000]);
   });

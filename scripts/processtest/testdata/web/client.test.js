@@ -77,6 +77,45 @@ describe("a client", { concurrency: true }, () => {
     }
   });
 
+  it("never turns a missing ETag into an unconditional write", async () => {
+    const etag = await store.put("guarded", "theirs");
+    class Inherited {
+      get ifMatch() {}
+    }
+    for (const options of [{ ifMatch: undefined }, { ifMatch: null }, { ifMatch: "" }, new Inherited(), etag]) {
+      await assert.rejects(store.put("guarded", "mine", options), TypeError);
+      await assert.rejects(store.setTTL("guarded", "1s", options), TypeError);
+      await assert.rejects(store.delete("guarded", options), TypeError);
+    }
+
+    const checks = [{ key: "guarded", etag: undefined }];
+    await assert.rejects(store.transact({ checks, then: [{ op: "delete", key: "guarded" }] }), { status: 400 });
+    await assert.rejects(store.request("DELETE", "guarded", { headers: { "If-Match": undefined } }), { status: 400 });
+    assert.equal((await store.get("guarded")).headers.get("ETag"), etag);
+  });
+
+  it("rejects every option that a call does not take", async () => {
+    const conditions = ["ifMatch", "ifAbsent"];
+    const calls = [
+      [(options) => store.get("k", options), []],
+      [(options) => store.put("k", "v", options), [...conditions, "ttl", "keepTTL", "contentType"]],
+      [(options) => store.setTTL("k", "1s", options), conditions],
+      [(options) => store.delete("k", options), conditions],
+      [(options) => store.request("DELETE", "k", options), ["headers", "query", "body"]],
+      [(options) => store.list("k", options).next(), ["values", "after", "pageSize"]],
+      [(options) => store.transact(increment("k"), options), []],
+      [(options) => store.watch("k", options).next(), []],
+    ];
+
+    const all = calls.flatMap(([, taken]) => taken);
+    for (const [call, taken] of calls) {
+      for (const name of all.filter((name) => !taken.includes(name))) {
+        await assert.rejects(call({ [name]: "1" }), { name: "TypeError", message: new RegExp(name) }, `${call}: ${name}`);
+      }
+    }
+    await assert.rejects(store.list(undefined).next(), TypeError);
+  });
+
   it("explains mistakes that retries cannot fix", async (t) => {
     for (const nodes of [node, [], ["localhost:7070"]]) assert.throws(() => new Holdfast(nodes), /must be/);
     await assert.rejects(new Holdfast([node], () => ({ token: "t" })).get("k"), /must return a string/);
