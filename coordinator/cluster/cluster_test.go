@@ -340,6 +340,54 @@ func TestJoinRejected(t *testing.T) {
 	})
 }
 
+// Coordinators without an application belong to the data nodes, or to servers from before the field was required.
+func TestJoinRequiresApplication(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Start()
+		c := config(g, 1)
+
+		c.Application = ""
+		client, err := cluster.Join(t.Context(), c)
+		if err == nil {
+			_ = client.Close(t.Context())
+			t.Fatal("a server without an Application has joined")
+		}
+		if want := "cluster.DefaultApplication"; !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want the advice to set %s", err, want)
+		}
+
+		c.Application = cluster.DefaultApplication
+		join(t, c)
+	})
+}
+
+// Before the cluster exists, the handshake cannot tell a server that the coordinators will serve another application.
+func TestEarlyServerIsRejectedByOtherApplication(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start("c1")
+		c := config(g, 1)
+		c.Application = "shop"
+		joined := make(chan error)
+		go func() {
+			_, err := cluster.Join(t.Context(), c)
+			joined <- err
+		}()
+		synctest.Wait()
+
+		g.Start("c2", "c3")
+		if err := <-joined; !errors.Is(err, cluster.ErrFenced) {
+			t.Errorf("got %v, want %v", err, cluster.ErrFenced)
+		}
+		if nodes := join(t, config(g, 2)).Nodes(); len(nodes) != 1 {
+			t.Errorf("got the nodes %v, want only n2", nodes)
+		}
+	})
+}
+
 func TestFollowRejectsOtherApplication(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -372,6 +420,7 @@ func TestJoinErrors(t *testing.T) {
 			{}, {NodeID: "n"}, {NodeID: "n", Coordinators: []string{"nonsense"}},
 			{NodeID: "n", Coordinators: []string{"a:1"}, Protocol: &cluster.ProtocolConfig{Store: 5}},
 		} {
+			bad.Application = "shop"
 			if _, err := cluster.Join(t.Context(), bad); err == nil {
 				t.Errorf("Join accepted %+v", bad)
 			}
