@@ -322,7 +322,7 @@ func TestJoinRejected(t *testing.T) {
 			change func(*cluster.Config)
 			want   string
 		}{
-			"other application": {func(c *cluster.Config) { c.Application = "other" }, `"holdfast"`},
+			"other application": {func(c *cluster.Config) { c.Application = "other" }, "with --application other"},
 			"other cluster":     {func(c *cluster.Config) { c.Protocol.ClusterID = "0123" }, "cluster 0123"},
 			"ID of another node": {func(c *cluster.Config) {
 				c.NodeID = "n2"

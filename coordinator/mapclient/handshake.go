@@ -57,7 +57,7 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 			own, h.Name, h.ClusterID)
 	}
 	if own := c.config.Application; own != "" && h.Application != "" && own != h.Application {
-		return nil, fmt.Errorf("this process is for application %q, the cluster serves %q", own, h.Application)
+		return nil, errOtherApplication(own, h.Application)
 	}
 
 	// A follower may be older than the cluster version, because the coordinators re-encode the map for it.
@@ -76,6 +76,16 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 		return nil, transport.WithRejectCode(transport.RejectStale, err)
 	}
 	return &session{theirs: h}, nil
+}
+
+// errOtherApplication describes a cluster that serves another application. The obvious fix is to adopt the cluster's
+// name, which would make a library server join the data nodes, so the error names the right one.
+func errOtherApplication(own, theirs string) error {
+	err := fmt.Errorf("this process is for application %q, the cluster serves %q", own, theirs)
+	if theirs == DefaultApplication {
+		return fmt.Errorf("%w, which is meant for data nodes; start separate coordinators with --application %s", err, own)
+	}
+	return err
 }
 
 // allRejected returns the reason if every coordinator rejected this client's handshake, or
