@@ -179,8 +179,8 @@ func TestWhichReportsAreExcused(t *testing.T) {
 			w.run(provenQuickAfter + time.Second)
 
 			plan := w.r.PlanState(w.now, w.m.Map(), w.health)
-			if got := plan.Options.ShouldAvoid(nodeID(3)); got == test.isExcused {
-				t.Errorf("node 3 is avoided: got %t, want %t", got, !got)
+			if got := plan.Options.MayBeSlow(nodeID(3)); got == test.isExcused {
+				t.Errorf("node 3 may be slow: got %t, want %t", got, !got)
 			}
 			if got := plan.WithoutExcusedReports(w.health)[nodeID(3)].ReportedSlowBy == nil; got != test.isExcused {
 				t.Errorf("the reports about node 3 are omitted: got %t, want %t", got, !got)
@@ -260,7 +260,7 @@ func TestWhenDrainUsesSlowNode(t *testing.T) {
 		getsCopies bool
 	}{
 		"no other node can take the replicas": {func(*testCluster) {}, true},
-		"another node can take them":          {func(w *testCluster) { w.join(4) }, false},
+		"its disk is slow":                    {func(w *testCluster) { w.reportSlow(3, 1, 2, 3) }, false},
 		"it is out of sync":                   {func(w *testCluster) { w.keepOutOfSync(3) }, false},
 		"an operator cancelled a move to it":  {func(w *testCluster) { w.r.Avoid(w.now, nodeID(3)) }, false},
 	} {
@@ -283,6 +283,28 @@ func TestWhenDrainUsesSlowNode(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Over a thin link, the copies to a new node are what makes the others report it.
+func TestJoinContinuesWhileOthersReportTheNode(t *testing.T) {
+	t.Parallel()
+	w := newQuickCluster(t, 5, 3)
+	w.join(6)
+	w.reportSlow(6, 1, 2, 4, 5)
+	w.run(time.Minute)
+
+	if got, want := w.replicaCount(nodeID(6)), len(w.m.Map().Partitions)/2; int(got) != want {
+		t.Errorf("got %d replicas on the new node, want its share of %d", got, want)
+	}
+	if got := w.primaryCount(6); got != 0 {
+		t.Errorf("got %d primaries on the slow node, want none", got)
+	}
+	if got := w.runAndCountHandovers(time.Minute); got != 0 {
+		t.Errorf("got %d further handovers, want none", got)
+	}
+
+	w.reportSlow(6)
+	w.runUntilIdle() // it checks the balance
 }
 
 func TestNodeThatIsSlowAgainStaysWithoutPrimaries(t *testing.T) {

@@ -253,7 +253,13 @@ func checkSlowNodes(v *view) findings {
 		todo += " The network may be the cause too: compare the round trips between the nodes with `ping`."
 	}
 	others := v.nodesWhere(func(n *node) bool { return n.Membership == partition.Active && n.ID != slow[0] })
-	if len(others) >= v.Map.Settings.ReplicationFactor { // otherwise the coordinators reject the drain
+	receiving := v.nodesWhere(func(n *node) bool {
+		return isReportedSlow(n) && slices.ContainsFunc(v.Map.Moves, func(m partition.Move) bool { return m.To == n.ID })
+	})
+	if len(receiving) > 0 {
+		todo = fmt.Sprintf("The copies to %s may fill the network link: lower their rate with `holdfast moves throttle`. %s",
+			list(receiving), todo)
+	} else if len(others) >= v.Map.Settings.ReplicationFactor { // otherwise the coordinators reject the drain
 		todo += fmt.Sprintf(" To move the replicas away: `holdfast drain %s`.", slow[0])
 	}
 

@@ -195,6 +195,10 @@ var findingCases = map[string]struct {
 		s.node(3).ReportedSlowBy = []partition.NodeID{"n1"}
 		s.m.Nodes[3].Membership = partition.Draining
 	}, "warning slow-node", []string{"n1 reports that n3", "`iostat -x 1`. The network may be the cause too", "`ping`.\n"}},
+	"slow node that receives copies": {func(s *scene) {
+		s.node(4).ReportedSlowBy = []partition.NodeID{"n1", "n2"}
+		s.m.Moves = []partition.Move{{Partition: 0, From: "n1", To: "n4"}}
+	}, "warning slow-node", []string{"The copies to n4 may fill the network link", "`holdfast moves throttle`", "`ping`.\n"}},
 	"stalled disk": {func(s *scene) {
 		s.kill(2)
 		s.node(2).Reason = mapjson.StateReason{Code: mapjson.ReasonSlowFsync, Text: "an fsync takes over 1s"}
