@@ -247,6 +247,39 @@ func TestReplicaAsSlowAsOthersIsKept(t *testing.T) { // C7
 	}
 }
 
+// Two nodes are far from the primary, or have slow disks, but one of them is found slow while it is measured alone.
+// Writes wait for the other one anyway, so it must return.
+func TestRemovedReplicaReturnsIfOthersAreAsSlow(t *testing.T) { // C7
+	t.Parallel()
+	s := newSlowDisks(t, 3)
+	s.ackDelay["n3"] = 600 * time.Millisecond
+	s.write(15 * time.Second)
+	if s.inSync("n3") {
+		t.Fatal("n3 is in sync, want that it was removed")
+	}
+
+	s.ackDelay["n2"] = 500 * time.Millisecond
+	s.write(70 * time.Second)
+	if !s.inSync("n3") {
+		t.Error("n3 is out of sync, want that it has returned")
+	}
+	if s.fewestInSync < 2 {
+		t.Errorf("got %d replicas in sync, want never fewer than two", s.fewestInSync)
+	}
+}
+
+// Of three disks, the primary's and one other are slow. Writes would wait for the other one at any primary.
+func TestTwoSlowDisksOfThreeChangeNothing(t *testing.T) { // C7, C8
+	t.Parallel()
+	s := newSlowDisks(t, 3)
+	s.ackDelay["n1"] = 700 * time.Millisecond
+	s.ackDelay["n2"] = 700 * time.Millisecond
+	s.write(40 * time.Second)
+	if len(s.proposed) > 0 {
+		t.Errorf("got proposals %+v, want none", s.proposed)
+	}
+}
+
 func TestPrimaryWithSlowDiskHandsOver(t *testing.T) { // C8
 	t.Parallel()
 	s := newSlowDisks(t, 3)
