@@ -118,3 +118,25 @@ func TestWaitRespondsAtItsEnd(t *testing.T) {
 		}
 	})
 }
+
+// During an outage, watches that cannot start fill the queue. The waiters of a lock must not notice that.
+func TestWaitBypassesStartQueue(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := serve(t, newFakeBackend("n2"), Limits{})
+		for range startSlots {
+			n.gateway.watches.starts.slots <- struct{}{}
+		}
+
+		got := make(chan response, 1)
+		go func() { got <- n.do("GET", "/v1/kv/a?wait=20s", "") }()
+		waittest.Within(t, soon, "the request waits", func() bool { return n.gateway.openWatches() == 1 })
+		n.do("PUT", "/v1/kv/a", "v")
+		changedAt := time.Now()
+
+		(<-got).want(t, 200, "")
+		if took := time.Since(changedAt); took > time.Second {
+			t.Errorf("the response came %v after the change, want at once", took)
+		}
+	})
+}
