@@ -43,6 +43,7 @@ type crowdCommand struct {
 	Users          int      `help:"Number of users. Default: 6000 behind a proxy, and 3000 directly."`
 	Limit          int64    `default:"8192" help:"Memory limit of the nodes, in MiB. 0 means none."`
 	MaxConnections int      `help:"The --max-connections of the nodes. Default: theirs."`
+	Drained        bool     `help:"Serve the users at a fourth node, which is drained."`
 	Publish        bool     `help:"Write the results to the benchmarks page, if the check passes."`
 	Binary         string   `default:"bin/holdfast" type:"existingfile" help:"The holdfast binary."`
 	Dir            string   `help:"Directory for data and logs. Default: a temporary directory."`
@@ -64,6 +65,12 @@ func (c *crowdCommand) Run(ctx context.Context) error {
 			// Users who had to wait for an idle CPU would measure their own delay.
 			t := &target{binary: c.Binary, limit: c.Limit * mib, nodeFlags: flags, sharesCPU: true}
 			err := t.serve(ctx, dir, func() error {
+				if c.Drained {
+					if err := t.addDrainedNode(ctx); err != nil {
+						return err
+					}
+				}
+
 				crowd := &crowd{target: t, way: ways[name], began: time.Now()}
 				result, err := crowd.check(ctx, users)
 				if result != nil {
@@ -84,8 +91,29 @@ func (c *crowdCommand) Run(ctx context.Context) error {
 		if c.Limit == 0 {
 			section += ", no memory limit"
 		}
+		if c.Drained {
+			section += ", drained node"
+		}
 		return results.Publish(results.Page, section, summary.String())
 	})
+}
+
+// addDrainedNode adds a node without replicas as browsers.md describes, and makes it the first of the nodes.
+func (t *target) addDrainedNode(ctx context.Context) (err error) {
+	if _, err := t.run(ctx, "moves", "pause"); err != nil {
+		return err
+	}
+	if t.nodes[0], err = t.Join(); err != nil {
+		return err
+	}
+	if err := t.WaitReady(ctx); err != nil {
+		return err
+	}
+	if _, err := t.run(ctx, "drain", t.nodes[0].Name); err != nil {
+		return err
+	}
+	_, err = t.run(ctx, "moves", "resume")
+	return err
 }
 
 type crowd struct {

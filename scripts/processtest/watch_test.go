@@ -6,7 +6,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -20,9 +22,47 @@ import (
 // the newest ones.
 func TestWatchesSurviveKills(t *testing.T) {
 	t.Parallel()
-	const keys, values = 8, 300
 	c := start(t, cluster.Options{Nodes: 3, Partitions: 16})
-	user := newClient(t, client.Config{RoundRobin: true}, c.Nodes...)
+	watchDuring(t, newClient(t, client.Config{RoundRobin: true}, c.Nodes...), func() {
+		for _, n := range c.Nodes {
+			must(t, n.Kill(), n.Start())
+			waitForReplicas(t, c)
+		}
+	})
+}
+
+// browsers.md recommends drained nodes for large crowds. Such a node gets no copies when it joins, stays drained, and
+// its watches miss nothing in a rolling restart and a crash.
+func TestDrainedNodeServesWatches(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 16})
+	storing := slices.Clone(c.Nodes)
+	mustRun(t, storing, "moves", "pause")
+	drained, err := c.Join()
+	must(t, err)
+	waitUntilReady(t, drained)
+	mustRun(t, storing, "drain", drained.Name)
+	mustRun(t, storing, "moves", "resume")
+
+	watchDuring(t, newClient(t, client.Config{Timeout: time.Minute}, drained), func() {
+		for _, n := range c.Nodes {
+			must(t, n.Terminate(t.Context()), n.Start())
+			waitUntilReady(t, n)
+			waitForReplicas(t, c)
+		}
+		must(t, drained.Kill(), drained.Start())
+	})
+
+	waitForExitCode(t, storing, 0, []string{"Healthy"}, "status")
+	if log := drained.LogTail(1000); strings.Contains(log, "copying replica") {
+		t.Errorf("the drained node has received a copy:\n%s", log)
+	}
+}
+
+// watchDuring writes keys during some faults, and checks what a watch and a mirror of the same client show.
+func watchDuring(t *testing.T, user *client.Client, faults func()) {
+	t.Helper()
+	const keys, values = 8, 300
 	mirror, err := user.Mirror(t.Context(), "watched-")
 	must(t, err)
 	defer mirror.Close()
@@ -73,7 +113,7 @@ func TestWatchesSurviveKills(t *testing.T) {
 	var writers sync.WaitGroup
 	for i := range keys {
 		writers.Go(func() {
-			pause := time.NewTicker(30 * time.Millisecond) // so that the writes continue during all kills
+			pause := time.NewTicker(30 * time.Millisecond) // so that the writes continue during the faults
 			defer pause.Stop()
 			for n := range values {
 				if _, err := user.Put(t.Context(), fmt.Sprintf("watched-%d", i), strconv.AppendInt(nil, int64(n+1), 10)); err != nil {
@@ -84,10 +124,7 @@ func TestWatchesSurviveKills(t *testing.T) {
 		})
 	}
 
-	for _, n := range c.Nodes {
-		must(t, n.Kill(), n.Start())
-		waitForReplicas(t, c)
-	}
+	faults()
 	writers.Wait()
 
 	waitUntil(t, 30*time.Second, "the mirror has the newest values", func() error {
@@ -100,58 +137,52 @@ func TestWatchesSurviveKills(t *testing.T) {
 	})
 }
 
-// n3 is cut off from its cluster, but not from the command and holdfast.js. They must report that they are behind, and
-// get the change if they know another node.
+// n3 is cut off from its cluster, but not from the command and holdfast.js. Whether their watch is established, resumed
+// or new there, they must report that they are behind, and get the change if they know another node.
 func TestWatchersAtNodeThatIsCutOff(t *testing.T) {
 	plainOnly(t)
 	nightlyOnly(t)
 	if _, err := exec.LookPath("node"); err != nil || os.Geteuid() != 0 {
 		t.Skip("it needs root and node")
 	}
-	t.Parallel()
+	binary, err := cluster.Binary()
+	must(t, err)
 
-	for stream, maxAge := range map[string]string{"established": "10m", "resumed": "5s"} {
-		t.Run(stream, func(t *testing.T) {
-			t.Parallel()
-			links, err := network.New()
-			must(t, err)
-			t.Cleanup(func() { must(t, links.Close()) })
-			flags := []string{"--max-connection-age", maxAge}
-			c := start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 8, Place: links.Place, NodeFlags: flags})
-			healthy, cutOff := c.Nodes[0], c.Nodes[2]
-			mustRun(t, c.Nodes[:1], "put", "flags/a", "old")
+	links, err := network.New() // a process has only one, so the test is not parallel
+	must(t, err)
+	t.Cleanup(func() { must(t, links.Close()) })
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 8, Place: links.Place})
+	mustRun(t, c.Nodes[:1], "put", "flags/a", "old")
 
-			command := func(servers ...*cluster.Member) *cluster.Process {
-				args := []string{cutOff.Args[0], "watch", "--initial", "--values", "--prefix", "flags/"}
-				for _, server := range servers {
-					args = append(args, "--server", server.URL())
-				}
-				return startWatcher(t, args...)
-			}
-			script := func(urls ...string) *cluster.Process {
-				return startWatcher(t, append([]string{"node", "testdata/web/follow.js"}, urls...)...)
-			}
-			earlyCommand := command(cutOff) // it discovers the other nodes
-			earlyScript := script(cutOff.URL(), healthy.URL())
-			lonelyScript := script(cutOff.URL())
-			waitForOutput(t, "old", earlyCommand, earlyScript, lonelyScript)
-
-			for _, other := range []string{"c1", "n1", "n2"} {
-				links.Cut("n3", other)
-				links.Cut(other, "n3")
-			}
-			mustRun(t, c.Nodes[:1], "put", "--timeout", "1m", "flags/a", "new")
-			lateCommand := command(cutOff, healthy)
-			lateScript := script(cutOff.URL(), healthy.URL())
-
-			waitForOutput(t, "new", earlyCommand, earlyScript, lateCommand, lateScript)
-			waitForOutput(t, "(?s)Changes may be delayed.*new.*up to date again", earlyCommand)
-			waitForOutput(t, "behind", lonelyScript)
-
-			links.HealAll()
-			waitForOutput(t, "(?s)behind.*new.*bookmark", lonelyScript)
-		})
+	healthy, cutOff := c.Nodes[0].URL(), c.Nodes[2].URL()
+	relay := startRelay(t, strings.TrimPrefix(healthy, "http://"))
+	relayed := "http://" + relay.address
+	command := func(servers ...string) *cluster.Process {
+		return startWatcher(t, binary, "watch", "--initial", "--values", "--prefix=flags/", "--server="+strings.Join(servers, ","))
 	}
+	script := func(servers ...string) *cluster.Process {
+		return startWatcher(t, append([]string{"node", "testdata/web/follow.js"}, servers...)...)
+	}
+
+	commands := []*cluster.Process{command(cutOff), command(relayed, cutOff)} // they discover the other nodes
+	scripts := []*cluster.Process{script(cutOff, healthy), script(relayed, cutOff, healthy)}
+	lonely := script(cutOff)
+	waitForOutput(t, "old", slices.Concat(commands, scripts, []*cluster.Process{lonely})...)
+
+	for _, other := range []string{"c1", "n1", "n2"} {
+		links.Cut("n3", other)
+		links.Cut(other, "n3")
+	}
+	relay.close() // its watches resume at n3
+	mustRun(t, c.Nodes[:1], "put", "--timeout=1m", "flags/a", "new")
+
+	waitForOutput(t, "new", command(cutOff, healthy), script(cutOff, healthy))
+	waitForOutput(t, "(?s)Changes may be delayed.*new.*up to date again", commands...)
+	waitForOutput(t, "(?s)behind.*new", scripts...)
+	waitForOutput(t, "behind", lonely)
+
+	links.HealAll()
+	waitForOutput(t, "(?s)behind.*new", lonely)
 }
 
 func startWatcher(t *testing.T, args ...string) *cluster.Process {
