@@ -94,3 +94,40 @@ func TestBatchLeavesTimeForItsResponse(t *testing.T) {
 		}
 	})
 }
+
+// An application that retries after ErrUnavailable would repeat the writes that have succeeded.
+func TestCallThatHasWrittenIsNotUnavailable(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var firstResponse atomic.Pointer[string]
+		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			if response := firstResponse.Swap(nil); response != nil {
+				fmt.Fprint(w, *response)
+			} else {
+				problem(503, "unavailable")(w, r)
+			}
+		})
+		c := newClient(t, url)
+
+		const unavailable = `{"status":503,"code":"unavailable"}`
+		for other, want := range map[string]bool{
+			`{"status":200,"etag":"\"1\""}`:           false,
+			`{"status":504,"code":"outcome-unknown"}`: false,
+			unavailable: true,
+		} {
+			firstResponse.Store(new(`{"results":[` + other + "," + unavailable + "]}"))
+			results, err := c.Batch(t.Context(), []client.Op{client.PutOp("a", nil), client.PutOp("b", nil)})
+			if errors.Is(err, client.ErrUnavailable) != want {
+				t.Errorf("a batch with %s: got %v, want that it is unavailable: %t", other, err, want)
+			}
+			if results != nil && !errors.Is(results[1].Err, client.ErrUnavailable) {
+				t.Errorf("a batch with %s: got %v for the rejected operation, want %v", other, results[1].Err, client.ErrUnavailable)
+			}
+		}
+
+		firstResponse.Store(new(`{"deleted":1000,"next":"p/x"}`))
+		if _, err := c.DeletePrefix(t.Context(), "p/"); err == nil || errors.Is(err, client.ErrUnavailable) {
+			t.Errorf("a deletion whose second page fails: got %v, want another error than %v", err, client.ErrUnavailable)
+		}
+	})
+}

@@ -92,8 +92,11 @@ func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Opt
 
 	for {
 		page, _, err := doJSON[listPage](ctx, c, op)
+		if err != nil && deleted > 0 {
+			return deleted, asPartial(err)
+		}
 		if err != nil {
-			return deleted, err
+			return 0, err
 		}
 		deleted += page.Deleted
 

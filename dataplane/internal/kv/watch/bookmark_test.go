@@ -2,11 +2,13 @@ package watch
 
 import (
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -67,6 +69,46 @@ func TestLongCatchUpConfirmsOnlyAtItsEnd(t *testing.T) {
 		if got := strings.Join(slices.Compact(got), " | "); !strings.HasPrefix(got, "behind | {t}a=1") ||
 			!strings.HasSuffix(got, "bookmark") {
 			t.Errorf("got %s, want bookmarks that are behind, the change, and then one that is not", got)
+		}
+	})
+}
+
+// A watch that has only skipped other keys must not be confirmed before the changes that have come meanwhile.
+func TestChangeDuringCatchUpPrecedesConfirmation(t *testing.T) {
+	run(t, func(t *testing.T, w *world) {
+		q := Request{Target: Target{Text: "{t}a"}}
+		others, _ := w.watch(q)
+		q.Cursor, _ = ParseCursor(w.want(others, "synced"), 1)
+		w.put("{t}unrelated", "")
+		w.collect(others)
+
+		w.onChanges = func() { <-time.After(3 * closeBehind) }
+		messages, _ := w.watch(q)
+		w.feedFor(closeBehind)
+		w.put("{t}a", "1")
+		w.feedFor(bookmarkInterval)
+
+		for c := <-messages; c.Events[0].Kind != Changed; c = <-messages {
+			if len(c.Events[0].Behind) == 0 {
+				t.Fatal("got a bookmark without behind before the change")
+			}
+		}
+	})
+}
+
+// Bookmarks count towards no limit, so a change that stays in the hub's queue must not keep the later ones in memory.
+func TestSentBookmarksAreFreed(t *testing.T) {
+	run(t, func(t *testing.T, w *world) {
+		messages, _ := w.watch(Request{})
+		w.want(messages, "synced")
+		w.put("k", "v")
+		w.feedFor(2*bookmarkInterval + time.Second)
+
+		<-messages // the change
+		first := weak.Make(<-messages)
+		runtime.GC()
+		if first.Value() != nil {
+			t.Error("a bookmark is still in memory after the next one was sent")
 		}
 	})
 }

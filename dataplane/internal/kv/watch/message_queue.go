@@ -17,7 +17,7 @@ const (
 // first, except that a caller with more than half of the memory loses its own. The hub's lock guards it.
 type messageQueue struct {
 	bytes    int64
-	messages list.List // *message values, the oldest first
+	messages list.List // *payload values, the oldest first
 	accounts map[string]*account
 	largest  *account // add keeps this current for an account that grows; nil before the first message
 
@@ -46,7 +46,7 @@ func (q *messageQueue) beginFlush(now time.Time) {
 }
 
 // add queues a message, and drops others until the rest fit the limit.
-func (q *messageQueue) add(m *message, caller string, limit int64) {
+func (q *messageQueue) add(m *payload, caller string, limit int64) {
 	// The previous flush may have left an excess, which the new message must not shield.
 	q.dropExcess(limit)
 
@@ -86,17 +86,17 @@ func (q *messageQueue) dropExcess(limit int64) {
 }
 
 // nextToDrop returns a message that is the oldest of its account. The queue must not be empty.
-func (q *messageQueue) nextToDrop(limit int64) *message {
-	oldest := q.messages.Front().Value.(*message)
+func (q *messageQueue) nextToDrop(limit int64) *payload {
+	oldest := q.messages.Front().Value.(*payload)
 	isProtected := q.now.Sub(oldest.queued.at) < protectedAge
 	if isProtected && q.largest.bytes > limit/2 {
-		return q.largest.messages[0].Value.(*message)
+		return q.largest.messages[0].Value.(*payload)
 	}
 	return oldest
 }
 
 func (q *messageQueue) dropOldestOf(a *account) {
-	m := q.messages.Remove(a.messages[0]).(*message)
+	m := q.messages.Remove(a.messages[0]).(*payload)
 	a.messages[0] = nil
 	a.messages = a.messages[1:]
 	a.bytes -= m.size

@@ -12,7 +12,7 @@ func TestCallersShareMessageMemory(t *testing.T) {
 	add := func(caller string, size int64) *message {
 		m := newMessage(&Content{})
 		m.size = size
-		q.add(m, caller, limit)
+		q.add(m.payload, caller, limit)
 		return m
 	}
 

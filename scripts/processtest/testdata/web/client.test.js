@@ -82,14 +82,16 @@ describe("a client", { concurrency: true }, () => {
     class Inherited {
       get ifMatch() {}
     }
-    for (const options of [{ ifMatch: undefined }, { ifMatch: null }, { ifMatch: "" }, new Inherited(), etag]) {
+    const missing = [{ ifMatch: undefined }, { ifMatch: null }, { ifMatch: "" }, new Inherited()];
+    const misplaced = [etag, Promise.resolve({ ifMatch: etag }), new Headers({ "If-Match": etag })];
+    for (const options of [...missing, ...misplaced]) {
       await assert.rejects(store.put("guarded", "mine", options), TypeError);
       await assert.rejects(store.setTTL("guarded", "1s", options), TypeError);
       await assert.rejects(store.delete("guarded", options), TypeError);
     }
 
-    const checks = [{ key: "guarded", etag: undefined }];
-    await assert.rejects(store.transact({ checks, then: [{ op: "delete", key: "guarded" }] }), { status: 400 });
+    const checks = [{ key: "guarded", exists: true, etag: undefined }];
+    await assert.rejects(store.transact({ checks, then: [{ op: "delete", key: "guarded" }] }), TypeError);
     await assert.rejects(store.request("DELETE", "guarded", { headers: { "If-Match": undefined } }), { status: 400 });
     assert.equal((await store.get("guarded")).headers.get("ETag"), etag);
   });
