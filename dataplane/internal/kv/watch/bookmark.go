@@ -19,21 +19,25 @@ const (
 	slotTime   = bookmarkInterval / wheelSlots
 )
 
-// A bookmarkWheel is a timing wheel (Varghese and Lauck, 1987) that turns once in bookmarkInterval. A group stays in
-// the slot in which it began, so the bookmarks of many groups remain spread out, even after the node has stalled.
+// A bookmarkWheel is a timing wheel (Varghese and Lauck, 1987) that turns once in bookmarkInterval. New groups take
+// its slots in turn and stay there, so their bookmarks are spread out even if they begin or change together.
 type bookmarkWheel struct {
 	slots   [wheelSlots]list.List // *group values
 	current int                   // the slot that was due last
+	vacant  int                   // the slot of the next new group
 	nextAt  time.Time             // when the following slot is due
 }
 
 // scheduleBookmarks adds a new group to the wheel. The caller holds mu.
 func (h *Hub) scheduleBookmarks(g *group, now time.Time) {
+	wheel := &h.wheel
 	if len(h.groups) == 0 { // the wheel has not turned while there were no watches
-		h.wheel.nextAt = now.Add(slotTime)
+		wheel.nextAt = now.Add(slotTime)
+		wheel.vacant = wheel.current
 	}
 
-	slot := &h.wheel.slots[h.wheel.current]
+	slot := &wheel.slots[wheel.vacant]
+	wheel.vacant = (wheel.vacant + wheelSlots - 1) % wheelSlots
 	element := slot.PushBack(g)
 	g.unschedule = func() { slot.Remove(element) }
 }

@@ -130,7 +130,7 @@ func TestSlowClientGetsNoStaleBookmarks(t *testing.T) {
 	})
 }
 
-// Neither changes that reach many groups together nor a stall may make their bookmarks coincide.
+// The bookmarks of many groups must not coincide, even if the groups begin and change together, or the node stalls.
 func TestBookmarksOfManyGroupsStaySpreadOut(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		const groups = 4 * wheelSlots
@@ -138,8 +138,8 @@ func TestBookmarksOfManyGroupsStaySpreadOut(t *testing.T) {
 		for i := range groups {
 			messages, _ := w.watch(Request{Target: Target{Text: fmt.Sprint(i), IsKey: true}})
 			all = append(all, messages)
-			w.feedFor(bookmarkInterval / groups)
 		}
+		w.feedFor(time.Second)
 		countBookmarks := func() (count int) {
 			synctest.Wait()
 			for _, messages := range all {
