@@ -154,7 +154,8 @@ func TestWatchersAtNodeThatIsCutOff(t *testing.T) {
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 8, Place: links.Place})
 	mustRun(t, c.Nodes[:1], "put", "flags/a", "old")
 
-	healthy, cutOff := c.Nodes[0].URL(), c.Nodes[2].URL()
+	healthy := c.Nodes[0].URL()
+	cutOff := c.Nodes[2].URL()
 	relay := startRelay(t, strings.TrimPrefix(healthy, "http://"))
 	relayed := "http://" + relay.address
 	command := func(servers ...string) *cluster.Process {

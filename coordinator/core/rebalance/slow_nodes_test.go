@@ -293,7 +293,7 @@ func TestJoinContinuesWhileOthersReportTheNode(t *testing.T) {
 	w.reportSlow(6, 1, 2, 4, 5)
 	w.run(time.Minute)
 
-	if got, want := w.replicaCount(nodeID(6)), len(w.m.Map().Partitions)/2; int(got) != want {
+	if got, want := w.replicaCount(nodeID(6)), len(w.m.Map().Partitions)/2; got != want {
 		t.Errorf("got %d replicas on the new node, want its share of %d", got, want)
 	}
 	if got := w.primaryCount(6); got != 0 {

@@ -47,7 +47,8 @@ func errorOf[T any](_ T, err error) error { return err }
 
 // calls returns all calls that take options.
 func (o *optionTrial) calls() map[string]func(...client.Option) error {
-	ctx, c := o.ctx, o.c
+	ctx := o.ctx
+	c := o.c
 	type options = []client.Option
 	calls := map[string]func(...client.Option) error{
 		"Get":          func(x ...client.Option) error { return errorOf(c.Get(ctx, "k/a", x...)) },

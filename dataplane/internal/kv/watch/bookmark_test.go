@@ -164,7 +164,8 @@ func TestBookmarksOfManyGroupsStaySpreadOut(t *testing.T) {
 			<-time.After(slotTime)
 			w.feed()
 			count := countBookmarks()
-			if total += count; count > 2*groups/wheelSlots {
+			total += count
+			if count > 2*groups/wheelSlots {
 				t.Fatalf("got %d of %d bookmarks at once, want them spread over the interval", count, groups)
 			}
 		}
