@@ -239,11 +239,14 @@ func TestWatchResumes(t *testing.T) {
 		first.want("put:{t}a")
 
 		second := n.watch(t, "GET", path, "", "Last-Event-ID", id)
-		second.want("put:{t}a")
 		second.want("bookmark")
+		if second.lastID != id {
+			t.Errorf("got ID %q, want the one that was sent, %q", second.lastID, id)
+		}
+		second.want("put:{t}a bookmark")
 
 		third := n.watch(t, "POST", "/v1/watch", `{"prefix":"{t}","cursor":"`+id+`"}`, "Content-Type", jsonHeader)
-		third.want("put:{t}a bookmark")
+		third.want("bookmark put:{t}a bookmark")
 
 		n.watches.loseHistory()
 		for _, s := range []*testStream{first, second} {

@@ -59,12 +59,7 @@ func TestLongCatchUpConfirmsOnlyAtItsEnd(t *testing.T) {
 
 		var got []string
 		for len(messages) > 0 {
-			c := <-messages
-			if len(c.Events[0].Behind) > 0 {
-				got = append(got, "behind")
-			} else {
-				got = append(got, text(c))
-			}
+			got = append(got, text(<-messages))
 		}
 		if got := strings.Join(slices.Compact(got), " | "); !strings.HasPrefix(got, "behind | {t}a=1") ||
 			!strings.HasSuffix(got, "bookmark") {

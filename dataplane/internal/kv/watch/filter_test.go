@@ -20,11 +20,11 @@ func TestResumeAfterUnrelatedChanges(t *testing.T) {
 		want            string
 		cost            int64
 	}{
-		"few changes":      {true, 1, 100, "a0=2 | bookmark", 100},
-		"without contents": {false, 1, many, "a0=2 | bookmark", many},
-		"small contents":   {true, 1, many, "resync | item a0=2 | synced", maxReadCost},
-		"cheap replay":     {true, 1, 2 * maxReadCost, "a0=2 | bookmark", 2 * maxReadCost},
-		"large contents":   {true, 3, many, "a0=2 | bookmark", many},
+		"few changes":      {true, 1, 100, "behind | a0=2 | bookmark", 100},
+		"without contents": {false, 1, many, "behind | a0=2 | bookmark", many},
+		"small contents":   {true, 1, many, "behind | resync | item a0=2 | synced", maxReadCost},
+		"cheap replay":     {true, 1, 2 * maxReadCost, "behind | a0=2 | bookmark", 2 * maxReadCost},
+		"large contents":   {true, 3, many, "behind | a0=2 | bookmark", many},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(t *testing.T, w *world) {

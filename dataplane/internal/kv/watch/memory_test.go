@@ -30,13 +30,13 @@ func TestMissedChangesAreReserved(t *testing.T) {
 			most.Store(max(most.Load(), int64(bytes)))
 			return true
 		})})
-		w.want(messages, "k=1,k="+large+",k=2 | bookmark")
+		w.want(messages, "behind | k=1,k="+large+",k=2 | bookmark")
 		if most.Load() < int64(len(large)) || now.Load() != 0 {
 			t.Errorf("reserved %d bytes at most and %d now, want the value's size and 0", most.Load(), now.Load())
 		}
 
 		messages, end := w.watch(Request{Target: target, Cursor: cursor, Memory: NewMemory(func(bytes int) bool { return bytes == 0 })})
-		w.want(messages, "")
+		w.want(messages, "behind")
 		if err := <-end; !errors.Is(err, listing.ErrNoMemory) {
 			t.Errorf("without memory: got %v, want %v", err, listing.ErrNoMemory)
 		}

@@ -63,7 +63,7 @@ func TestResumeReplaysNothing(t *testing.T) {
 		w.put("{t}b", "1")
 		second := w.want(messages, "{t}a=1,{t}b=1")
 		w.put("{t}c", "1")
-		for cursor, want := range map[string]string{first: "{t}a=1,{t}b=1,{t}c=1 | bookmark", second: "{t}c=1 | bookmark"} {
+		for cursor, want := range map[string]string{first: "behind | {t}a=1,{t}b=1,{t}c=1 | bookmark", second: "behind | {t}c=1 | bookmark"} {
 			c, err := ParseCursor(cursor, 1)
 			if err != nil {
 				t.Fatal(err)
@@ -92,7 +92,7 @@ func TestMissingChangesMakeWatchBeginAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		resumed, _ := w.watch(q)
-		w.want(resumed, "resync | item {t}a=2 | synced")
+		w.want(resumed, "behind | resync | item {t}a=2 | synced")
 
 		w.lineage++ // an unsafe recovery
 		w.want(messages, "resync | item {t}a=2 | synced")
@@ -135,7 +135,7 @@ func TestCursorAheadOfHub(t *testing.T) {
 		w.put("{t}a", "1")
 		w.put("{t}b", "1")
 		w.put("{t}c", "1")
-		w.want(resumed, "{t}c=1 | bookmark")
+		w.want(resumed, "behind | {t}c=1 | bookmark")
 
 		// No replica reaches this cursor, so the watch begins again after a delay.
 		ahead = &Offsets{First: id, List: []Offset{{w.lineage, 99}}}
@@ -143,7 +143,7 @@ func TestCursorAheadOfHub(t *testing.T) {
 			t.Fatal(err)
 		}
 		resumed, _ = w.watch(Request{Target: Target{Text: "{t}"}, Cursor: c})
-		w.want(resumed, "")
+		w.want(resumed, "behind")
 		<-time.After(maxHubDelay)
 		w.want(resumed, "resync | synced")
 	})

@@ -182,8 +182,10 @@ func text(c *Content) string {
 			words = append(words, fmt.Sprintf("item %s=%s", e.Item.Name, e.Item.Value))
 		case Changed:
 			words = append(words, fmt.Sprintf("%s=%s", e.Write.Key, e.Write.Value))
+		case Bookmark:
+			words = append(words, map[bool]string{true: "behind", false: "bookmark"}[len(e.Behind) > 0])
 		default:
-			words = append(words, [...]string{Resync: "resync", Synced: "synced", Bookmark: "bookmark", End: "end"}[e.Kind])
+			words = append(words, [...]string{Resync: "resync", Synced: "synced", End: "end"}[e.Kind])
 		}
 	}
 	return strings.Join(words, ",")

@@ -120,7 +120,7 @@ describe("a watch", () => {
         now += 10_000;
       }
     }
-    assert.deepEqual(bookmarks, [2, 3, 6, 0]);
+    assert.deepEqual(bookmarks, [2, 4, 8, 0]);
   });
 
   it("waits as long as the node asks", async (t) => {
