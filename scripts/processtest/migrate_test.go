@@ -1,9 +1,12 @@
 package processtest
 
 import (
+	"encoding/base64"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +22,15 @@ func migrateSection(t *testing.T, heading string) (text string, firstLine int) {
 	before, after, _ := strings.Cut(string(page), "# "+heading+"\n")
 	text, _, _ = strings.Cut(after, "\n##")
 	return text, strings.Count(before, "\n") + 2
+}
+
+// migrateScript returns the Python script under a heading.
+func migrateScript(t *testing.T, heading string) string {
+	t.Helper()
+	text, _ := migrateSection(t, heading)
+	_, script, _ := strings.Cut(text, "```python\n")
+	script, _, _ = strings.Cut(script, "```")
+	return script
 }
 
 // runSection runs the commands under a heading. It replaces pairs of texts in the commands and in their output.
@@ -71,10 +83,7 @@ func TestMigrateFromRDBFileAndBackToRedis(t *testing.T) {
 	s.want("cd " + source.dir)
 	s.runSection("From an RDB file", "6390", freePort(t))
 
-	text, _ := migrateSection(t, "Back to Redis")
-	_, script, _ := strings.Cut(text, "```python\n")
-	script, _, _ = strings.Cut(script, "```")
-	writeTestFile(t, filepath.Join(source.dir, "to-redis.py"), script)
+	writeTestFile(t, filepath.Join(source.dir, "to-redis.py"), migrateScript(t, "Back to Redis"))
 	s.runSection("Back to Redis", "new:6379", destination.addr)
 	wantContents(t, destination.contents(), source.contents())
 	s.want("head -n 3 keys.ndjson | python3 to-redis.py > keys.resp", "the export is incomplete")
@@ -93,22 +102,170 @@ func (s *shell) waitForOutput(command string, output ...string) {
 	waitUntil(s.t, time.Minute, command, func() error { return c.verify(s.run(c)) })
 }
 
+// etcdMigration is an etcd, a cluster, and a shell whose directory contains the page's script.
+type etcdMigration struct {
+	*shell
+	dir    string
+	etcd   string // the path of the binary
+	target importTarget
+}
+
+// newEtcdMigration starts everything but etcd, whose flags may name files that the test has yet to create.
+func newEtcdMigration(t *testing.T) *etcdMigration {
+	t.Helper()
+	needTools(t, "python3")
+	m := &etcdMigration{dir: t.TempDir(), etcd: nightlyTool(t, "etcd"), target: startImportTarget(t)}
+	m.shell = startClientShell(t, m.target.nodes[0].HTTP)
+	m.want("cd " + m.dir + "; PATH=$PATH:" + filepath.Dir(m.etcd))
+	writeTestFile(t, filepath.Join(m.dir, "from-etcd.py"), migrateScript(t, "From etcd"))
+	return m
+}
+
+func (m *etcdMigration) startEtcd(scheme string, flags ...string) {
+	m.t.Helper()
+	addr := "127.0.0.1:" + freePort(m.t)
+	url := scheme + "://" + addr
+	command := []string{m.etcd, "--listen-client-urls", url, "--advertise-client-urls", url,
+		"--listen-peer-urls", "http://127.0.0.1:" + freePort(m.t), "--max-txn-ops", "10000"}
+	startServer(m.t, m.dir, addr, append(command, flags...)...)
+	m.want("export ETCDCTL_ENDPOINTS=" + url)
+	m.waitForOutput("etcdctl del nothing", "0")
+}
+
+// put writes keys in a transaction, because the arguments of etcdctl put cannot contain NUL.
+func (m *etcdMigration) put(values map[string]string) {
+	m.t.Helper()
+	var puts strings.Builder
+	for key, value := range values {
+		fmt.Fprintf(&puts, "put -- %q %q\n", key, value)
+	}
+	writeTestFile(m.t, filepath.Join(m.dir, "txn"), "\n"+puts.String()+"\n\n")
+	m.want("etcdctl txn < txn", "SUCCESS", "...")
+}
+
+// afterFirstPage makes the next export run a command between its first two pages.
+func (m *etcdMigration) afterFirstPage(command string) {
+	m.t.Helper()
+	writeTestFile(m.t, filepath.Join(m.dir, "etcdctl"), `#!/bin/sh
+rm "$0"
+etcdctl "$@" && { `+command+`; } > /dev/null
+`)
+	m.want("chmod +x etcdctl; PATH=$PWD:$PATH")
+}
+
+// wantIncomplete checks that the page's command fails for that reason, after it has imported so many keys.
+func (m *etcdMigration) wantIncomplete(reason string, imported int) {
+	m.t.Helper()
+	text, _ := migrateSection(m.t, "From etcd")
+	_, command, _ := strings.Cut(text, "\n$ ")
+	command, _, _ = strings.Cut(command, "\n")
+	m.want(command+`; echo "exit codes ${PIPESTATUS[*]}"`, "..."+reason+"...", "the export is incomplete",
+		fmt.Sprint(imported, " keys imported."), "...the file is incomplete...", "exit codes 1 1")
+}
+
+// numberedKeys returns keys whose values are their numbers.
+func numberedKeys(prefix string, count int) map[string]string {
+	values := map[string]string{}
+	for i := range count {
+		values[fmt.Sprintf("%s%04d", prefix, i)] = fmt.Sprint(i)
+	}
+	return values
+}
+
+// Every key is copied once, as it was when the export began.
 func TestMigrateFromEtcd(t *testing.T) {
 	t.Parallel()
-	etcd := nightlyTool(t, "etcd")
-	target := startImportTarget(t)
-	addr := "127.0.0.1:" + freePort(t)
-	startServer(t, t.TempDir(), addr, etcd, "--listen-client-urls", "http://"+addr, "--advertise-client-urls",
-		"http://"+addr, "--listen-peer-urls", "http://127.0.0.1:"+freePort(t))
+	m := newEtcdMigration(t)
+	m.startEtcd("http")
+	m.runSection("From etcd", "... keys", "0 keys")
 
-	s := startClientShell(t, target.nodes[0].HTTP)
-	s.want("export ETCDCTL_ENDPOINTS=" + addr + " PATH=$PATH:" + filepath.Dir(etcd))
-	s.waitForOutput("etcdctl put greeting hello", "OK")
-	s.want(`etcdctl put empty ''; printf '\0\377' | etcdctl put $'\xff'; `+
-		`etcdctl put leader me --lease $(etcdctl lease grant 600 | cut -d' ' -f2)`, "OK", "OK", "OK")
+	// Pages end at keys that resemble a flag, that are not text, and that differ only after a NUL.
+	want := map[string]string{"\x00": "first", "empty": "", "line\n": "\n", "\xff\xff": "\x00\xff"}
+	maps.Copy(want, numberedKeys("--", 1100))
+	maps.Copy(want, numberedKeys("nul\x00", 2100))
+	maps.Copy(want, numberedKeys("\xfe", 2100))
+	m.put(want)
+	m.want(`etcdctl put session me --lease $(etcdctl lease grant 600 | cut -d' ' -f2)`, "OK")
+	want["session"] = "me"
 
-	s.runSection("From etcd")
-	wantStrings(t, target, map[string]string{"greeting": "hello", "empty": "", "\xff": "\x00\xff"})
+	m.afterFirstPage("etcdctl put empty changed && etcdctl put new key && etcdctl del session")
+	m.runSection("From etcd", "... keys", fmt.Sprint(len(want), " keys"))
+	m.want("etcdctl get empty --print-value-only", "changed")
+	wantStrings(t, m.target, want)
+	m.want("holdfast export | grep -c expires_at", "1")
+	if ttl, _ := strconv.Atoi(m.target.text("ttl", "session")); ttl < 3000 || ttl > 3600 {
+		t.Errorf("the key with a lease has a TTL of %d s, want about an hour", ttl)
+	}
+}
+
+func TestMigrateFromEtcdFailsAfterCompaction(t *testing.T) {
+	t.Parallel()
+	m := newEtcdMigration(t)
+	m.startEtcd("http")
+	want := numberedKeys("key", 1500)
+	m.put(want) // revision 2
+
+	m.afterFirstPage("etcdctl put key0000 0 && etcdctl compact 3")
+	m.wantIncomplete("required revision has been compacted", 1000)
+
+	m.runSection("From etcd")
+	wantStrings(t, m.target, want)
+}
+
+func TestMigrateFromEtcdWithTLSAndAuthentication(t *testing.T) {
+	t.Parallel()
+	needTools(t, "openssl")
+	m := newEtcdMigration(t)
+	for _, name := range []string{"server", "root"} {
+		m.want("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -addext subjectAltName=IP:127.0.0.1 "+
+			fmt.Sprintf("-subj /CN=%[1]s -keyout %[1]s.key -out %[1]s.crt && echo created", name), "...created")
+	}
+	m.want("export ETCDCTL_CACERT=server.crt ETCDCTL_CERT=root.crt ETCDCTL_KEY=root.key")
+	m.startEtcd("https", "--cert-file=server.crt", "--key-file=server.key", "--client-cert-auth", "--trusted-ca-file=root.crt")
+	want := numberedKeys("key", 1500)
+	m.put(want)
+	m.want("etcdctl user add reader:secret && etcdctl role add reader && etcdctl user grant-role reader reader && "+
+		"etcdctl role grant-permission reader read key --prefix && "+
+		"etcdctl user add root:secret && etcdctl auth enable", "...Authentication Enabled")
+
+	// Without a password, the certificate names the user.
+	m.runSection("From etcd", "... keys", "1500 keys")
+	wantStrings(t, m.target, want)
+
+	m.want("export ETCDCTL_USER=reader:wrong")
+	m.wantIncomplete("authentication failed", 0)
+
+	m.want("export ETCDCTL_USER=reader:secret")
+	m.wantIncomplete("permission denied", 0)
+
+	// A new password invalidates the first page's token, as its expiry would.
+	const asRoot = "ETCDCTL_USER=root:secret etcdctl "
+	m.want(asRoot+"role grant-permission reader read '' --prefix", "Role reader updated")
+	m.afterFirstPage("echo secret | " + asRoot + "user passwd reader --interactive=false")
+	m.runSection("From etcd", "... keys", "1500 keys")
+}
+
+// An etcd that has exceeded its quota still serves etcdctl get, although it may reject even a read-only transaction.
+func TestMigrateFromFullEtcd(t *testing.T) {
+	t.Parallel()
+	m := newEtcdMigration(t)
+	m.startEtcd("http", "--quota-backend-bytes", "1000000")
+	m.waitForOutput("head -c 100000 /dev/zero | etcdctl put large", "...database space exceeded")
+
+	m.runSection("From etcd", "... keys", "1 key")
+	wantStrings(t, m.target, map[string]string{"large": strings.Repeat("\x00", 100000)})
+}
+
+func TestMigrateFromEtcdReportsLongKey(t *testing.T) {
+	t.Parallel()
+	m := newEtcdMigration(t)
+	m.startEtcd("http")
+	longest := strings.Repeat("k", 1024)
+	m.put(map[string]string{longest: "fits", longest + "k": "too long", "z": "last"})
+
+	m.want("python3 from-etcd.py | holdfast import; echo exit code $?",
+		"..."+base64.StdEncoding.EncodeToString([]byte(longest+"k"))+"...", "2 keys imported.", "...", "exit code 4")
+	wantStrings(t, m.target, map[string]string{longest: "fits", "z": "last"})
 }
 
 func TestMigrateFromConsul(t *testing.T) {
