@@ -7,6 +7,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"regexp"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -25,6 +26,7 @@ func startWorker(t *testing.T, server string) *shell {
 	s.run(shownCommand{text: "export HOLDFAST_TIMEOUT=2m"})
 	for _, c := range shownCommands(t, "../../docs/use/recipes.md") {
 		if functionDefinition.MatchString(c.text) {
+			c.text = strings.ReplaceAll(c.text, documentedNode, server)
 			s.run(c)
 		}
 	}
