@@ -61,17 +61,24 @@ func (b *benchCommand) Run(ctx context.Context) (err error) {
 	return r.Publish(".")
 }
 
-// describe records what the results depend on. It rejects a directory in memory.
+// describe records what the results depend on.
 func (b *benchCommand) describe(dir string, r *speed.Report) (err error) {
+	if r.Machine, err = describeMachine(dir); err != nil {
+		return err
+	}
+	r.Versions, err = describeVersions([][2]string{{"Holdfast", b.Build}, {"etcd", b.Etcd}, {"Valkey", b.Valkey}})
+	return err
+}
+
+// describeMachine returns a sentence about the CPUs and the disk of a directory. It rejects a directory in memory.
+func describeMachine(dir string) (string, error) {
 	const tmpfs = 0x01021994
 	var fs syscall.Statfs_t
 	if err := syscall.Statfs(dir, &fs); err != nil || fs.Type == tmpfs {
-		return errors.Join(fmt.Errorf("%s is not on a disk, so an fsync would cost nothing: set -dir or TMPDIR", dir), err)
+		return "", errors.Join(fmt.Errorf("%s is not on a disk, so an fsync would cost nothing: set -dir or TMPDIR", dir), err)
 	}
-	r.Machine = fmt.Sprintf("All servers and clients share %s and one disk, whose fsync takes %.1f ms.",
-		bench.Machine(), bench.SyncTime(dir).Seconds()*1000)
-	r.Versions, err = describeVersions([][2]string{{"Holdfast", b.Build}, {"etcd", b.Etcd}, {"Valkey", b.Valkey}})
-	return err
+	return fmt.Sprintf("All servers and clients share %s and one disk, whose fsync takes %.1f ms.",
+		bench.Machine(), bench.SyncTime(dir).Seconds()*1000), nil
 }
 
 // describeVersions returns a sentence about stores, each of which is a name and a build.

@@ -39,7 +39,7 @@ func dialAll(targets []string) (all etcdClients) {
 
 func (c etcdClients) close() {
 	for _, s := range c {
-		_ = s.client.Close()
+		s.close()
 	}
 }
 
