@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -117,7 +118,6 @@ func newEtcdMigration(t *testing.T) *etcdMigration {
 	m := &etcdMigration{dir: t.TempDir(), etcd: nightlyTool(t, "etcd"), target: startImportTarget(t)}
 	m.shell = startClientShell(t, m.target.nodes[0].HTTP)
 	m.want("cd " + m.dir + "; PATH=$PATH:" + filepath.Dir(m.etcd))
-	writeTestFile(t, filepath.Join(m.dir, "from-etcd.py"), migrateScript(t, "From etcd"))
 	return m
 }
 
@@ -153,13 +153,19 @@ etcdctl "$@" && { `+command+`; } > /dev/null
 	m.want("chmod +x etcdctl; PATH=$PWD:$PATH")
 }
 
+// writeScript runs the page's first command, which writes the script, and returns the second one, which runs it.
+func (m *etcdMigration) writeScript() (command string) {
+	m.t.Helper()
+	commands := shownCommands(m.t, migratePage)
+	i := slices.IndexFunc(commands, func(c shownCommand) bool { return strings.HasPrefix(c.text, "cat > from-etcd.py") })
+	m.want(commands[i].text)
+	return commands[i+1].text
+}
+
 // wantIncomplete checks that the page's command fails for that reason, after it has imported so many keys.
 func (m *etcdMigration) wantIncomplete(reason string, imported int) {
 	m.t.Helper()
-	text, _ := migrateSection(m.t, "From etcd")
-	_, command, _ := strings.Cut(text, "\n$ ")
-	command, _, _ = strings.Cut(command, "\n")
-	m.want(command+`; echo "exit codes ${PIPESTATUS[*]}"`, "..."+reason+"...", "the export is incomplete",
+	m.want(m.writeScript()+`; echo "exit codes ${PIPESTATUS[*]}"`, "..."+reason+"...", "the export is incomplete",
 		fmt.Sprint(imported, " keys imported."), "...the file is incomplete...", "exit codes 1 1")
 }
 
@@ -263,7 +269,7 @@ func TestMigrateFromEtcdReportsLongKey(t *testing.T) {
 	longest := strings.Repeat("k", 1024)
 	m.put(map[string]string{longest: "fits", longest + "k": "too long", "z": "last"})
 
-	m.want("python3 from-etcd.py | holdfast import; echo exit code $?",
+	m.want(m.writeScript()+"; echo exit code $?",
 		"..."+base64.StdEncoding.EncodeToString([]byte(longest+"k"))+"...", "2 keys imported.", "...", "exit code 4")
 	wantStrings(t, m.target, map[string]string{longest: "fits", "z": "last"})
 }
