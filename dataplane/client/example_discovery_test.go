@@ -65,7 +65,7 @@ func Example_serviceDiscovery() {
 	defer instances.Close()
 
 	for view, err := range instances.Views(ctx) {
-		if err != nil {
+		if err != nil { // the end of ctx is an error too
 			panic(err)
 		}
 		if view.Len() == 0 && running.Err() != nil {
