@@ -10,7 +10,7 @@ import (
 // bbolt's internals". Check each one before changing testedBoltVersion.
 const (
 	boltModule        = "go.etcd.io/bbolt"
-	testedBoltVersion = "v1.5.0"
+	testedBoltVersion = "v1.5.1"
 )
 
 // WarnIfBoltIsUntested logs a warning if a build links a version of bbolt other than the tested one. That can happen
