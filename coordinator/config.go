@@ -24,12 +24,16 @@ import (
 )
 
 // DedicatedLeaderTimeout is the LeaderTimeout for a process that runs nothing else, such as "holdfast coordinator".
+//
+// Experimental: this may change in any release.
 const DedicatedLeaderTimeout = 300 * time.Millisecond
 
 // CloseTimeout is a good limit for Close before a process exits. It suffices unless the disk hangs.
 const CloseTimeout = 8 * time.Second
 
 // MaxRequestTimeout is the longest timeout that a request may have.
+//
+// Experimental: this may change in any release.
 const MaxRequestTimeout = protocol.MaxRequestTimeout
 
 // DefaultApplication is the application that a cluster is created for by default.
@@ -59,7 +63,7 @@ type Config struct {
 
 	// Authorization makes HTTP clients authenticate, and limits them to the permissions of their role.
 	// With Certificates, it is always on.
-	Authorization httpaccess.Settings
+	Authorization httpaccess.Settings // Experimental
 
 	// InitialCluster maps the ID of every initial member to its advertised peer address. A coordinator that is not
 	// listed does not bootstrap, but waits until an operator adds it. Once the group exists it tracks its own members,
@@ -77,10 +81,10 @@ type Config struct {
 	// later starts, a ClusterID that is set must match the cluster's ID. Default: a new cluster.
 	ClusterID string
 
-	Timings Timings
+	Timings Timings // Experimental
 	// SnapshotEntries is the number of entries in Raft's log after which a snapshot is taken. Half as
 	// many stay in the log. Default 4096.
-	SnapshotEntries uint64
+	SnapshotEntries uint64 // Experimental
 
 	// Certificates secure both addresses with TLS. They must be issued to this coordinator's ID, and the caller
 	// closes them. Only one coordinator at a time may use them. Without certificates, all addresses must be loopback
@@ -88,7 +92,7 @@ type Config struct {
 	Certificates *certs.Store
 	Insecure     bool
 
-	Network    transport.Network     // the default is transport.TCP()
+	Network    transport.Network     // Experimental: the default is transport.TCP()
 	Registerer prometheus.Registerer // the default is a registry of the coordinator's own
 	Gatherer   prometheus.Gatherer   // the source of /metrics; the default is the coordinator's own metrics
 	Logger     *slog.Logger          // the default logs nothing
@@ -98,15 +102,17 @@ type Config struct {
 	MemoryLimit int64
 
 	// ListenHTTP opens HTTPAddr. Default: over TCP. Tests use an in-memory network.
-	ListenHTTP func(addr string) (net.Listener, error)
+	ListenHTTP func(addr string) (net.Listener, error) // Experimental
 	// DialHTTP connects to the HTTP addresses of other servers. Default: over TCP.
-	DialHTTP func(ctx context.Context, network, addr string) (net.Conn, error)
+	DialHTTP func(ctx context.Context, network, addr string) (net.Conn, error) // Experimental
 	// WrapRaftStores replaces Raft's stores, for example in tests of failing disks. Default: the
 	// stores are used as they are.
-	WrapRaftStores func(RaftStores) RaftStores
+	WrapRaftStores func(RaftStores) RaftStores // Experimental
 }
 
 // RaftStores are the stores of Raft's log, of its term and vote, and of its snapshots.
+//
+// Experimental: this may change in any release.
 type RaftStores struct {
 	Log       raft.LogStore
 	Stable    raft.StableStore
@@ -114,6 +120,8 @@ type RaftStores struct {
 }
 
 // Timings are a coordinator's durations. Zero means the default.
+//
+// Experimental: this may change in any release.
 type Timings struct {
 	// LeaderTimeout is how long the leader may be silent before the other coordinators elect a new one.
 	// A leader steps down after the same time without a majority. The default is 1 s, so that a busy

@@ -6,6 +6,8 @@
 // The package decides nothing about the replication protocol: that is the work of package replica.
 // DESIGN.md follows a node from its start to its shutdown, and lists the files in reading order. Names
 // such as L2 in comments are rules of the protocol: see internal/replication/replica/RULES.md.
+//
+// This package is not a supported API: it may change in any release.
 package dataplane
 
 import (

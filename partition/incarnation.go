@@ -10,6 +10,8 @@ import (
 // two incarnations with the same number: a copy of a data directory reuses the stored
 // counter, but draws a different random number. Zero means "none". The text form is 16 hexadecimal
 // digits.
+//
+// Experimental: this may change in any release.
 type IncarnationID uint64
 
 // String returns the ID as 16 hexadecimal digits.
@@ -31,6 +33,8 @@ func (id *IncarnationID) UnmarshalText(text []byte) error {
 // Incarnation identifies one start of a node's process on one store: Number counts the
 // starts on that store, and ID is random. The zero value means "none". The text format is
 // "7-00c0ffee00c0ffee".
+//
+// Experimental: this may change in any release.
 type Incarnation struct {
 	Number uint64
 	ID     IncarnationID
@@ -79,6 +83,8 @@ func (inc Incarnation) SupersededBy(current Incarnation) bool {
 //     from coordinators that were restored from a backup.
 //   - A map without the node. The reply to the node's next registration says whether it
 //     was removed.
+//
+// Experimental: this may change in any release.
 func IsSuperseded(old, next *Map, self *Node) bool {
 	after, known := next.Node(self.ID)
 	if !known || next.Version <= old.Version {

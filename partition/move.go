@@ -18,13 +18,15 @@ type Move struct {
 	To NodeID `json:"to,omitempty"`
 	// Primary is the next primary if the move only transfers the primary role, and "" otherwise.
 	Primary NodeID `json:"primary,omitempty"`
-	Reason  string `json:"reason"` // an explanation for operators
+	Reason  string `json:"reason"` // Experimental: an explanation for operators
 	// StartVersion is the version of the map in which the move started; 0 in a plan.
-	StartVersion uint64 `json:"start_version,omitempty"`
+	StartVersion uint64 `json:"start_version,omitempty"` // Experimental
 }
 
 // String describes the move without its reason: "partition-5: move a replica from n1 to
 // n4".
+//
+// Experimental: this may change in any release.
 func (m Move) String() string {
 	switch {
 	case m.transfersPrimary():
@@ -41,11 +43,15 @@ func (m Move) String() string {
 func (m Move) transfersPrimary() bool { return m.Primary != "" }
 
 // Involves reports whether the move names the node.
+//
+// Experimental: this may change in any release.
 func (m Move) Involves(node NodeID) bool {
 	return m.From == node || m.To == node || m.Primary == node
 }
 
 // ApplyTo returns the nodes of a partition after the move, given those before it. It does not modify its argument.
+//
+// Experimental: this may change in any release.
 func (m Move) ApplyTo(nodes []NodeID) []NodeID {
 	after := slices.DeleteFunc(slices.Clone(nodes), func(id NodeID) bool { return id == m.From })
 	if m.To != "" {
@@ -60,6 +66,8 @@ func compareMoves(a, b Move) int { return cmp.Compare(a.Partition, b.Partition) 
 // OutgoingReplica returns the replica that the partition's primary should remove now to
 // complete a move, or "". The replica is removed once its replacement is in sync and
 // min-in-sync replicas remain. It is never the primary: the primary hands over first.
+//
+// Experimental: this may change in any release.
 func OutgoingReplica(move *Move, c *Configuration) NodeID {
 	if move.From == "" || move.From == c.Primary || !c.InSync(move.From) {
 		return ""
@@ -77,6 +85,8 @@ func OutgoingReplica(move *Move, c *Configuration) NodeID {
 // move, or "". That is the move's Primary, or the replica that replaces the current
 // primary, once it is in sync. If the move only removes the primary's replica, it is
 // another in-sync replica.
+//
+// Experimental: this may change in any release.
 func Successor(move *Move, c *Configuration) NodeID {
 	if move.transfersPrimary() {
 		if move.Primary != c.Primary && c.InSync(move.Primary) {

@@ -15,10 +15,14 @@ import (
 type NodeID string
 
 // MaxNameSize is the size of the longest ID, zone or machine, in bytes.
+//
+// Experimental: this may change in any release.
 const MaxNameSize = 255
 
 // IsValid reports whether the ID consists of 1 to MaxNameSize letters, digits, '.', '_' and '-'. IDs are
 // used in URLs, lists and messages.
+//
+// Experimental: this may change in any release.
 func (n NodeID) IsValid() bool {
 	return n != "" && len(n) <= MaxNameSize && !strings.ContainsFunc(string(n), isInvalidInID)
 }
@@ -31,9 +35,13 @@ func isInvalidInID(r rune) bool {
 
 // StoreID is the random identity of a data directory's contents. It is written once, when
 // the directory is created. Its text form is 16 hexadecimal digits.
+//
+// Experimental: this may change in any release.
 type StoreID uint64
 
 // NoStore means "no data directory".
+//
+// Experimental: this may change in any release.
 const NoStore StoreID = 0
 
 // String returns the ID as 16 hexadecimal digits.
@@ -55,9 +63,9 @@ func (s *StoreID) UnmarshalText(text []byte) error {
 // Node describes a server that has joined the cluster, as its current incarnation has registered it.
 type Node struct {
 	ID                NodeID        `json:"id"`
-	Store             StoreID       `json:"store_id"`
-	IncarnationNumber uint64        `json:"incarnation"`    // the number of the node's current incarnation
-	IncarnationID     IncarnationID `json:"incarnation_id"` // the random ID of the same incarnation
+	Store             StoreID       `json:"store_id"`       // Experimental
+	IncarnationNumber uint64        `json:"incarnation"`    // Experimental: the number of the node's current incarnation
+	IncarnationID     IncarnationID `json:"incarnation_id"` // Experimental: the random ID of the same incarnation
 	Zone              string        `json:"zone"`
 	HTTPAddr          string        `json:"http_addr"`
 	PeerAddr          string        `json:"peer_addr"`
@@ -66,18 +74,20 @@ type Node struct {
 	// Metadata describes the node to other applications, for example its version and role. It is not part of the
 	// node's identity. MetadataRevision counts its changes in this incarnation.
 	Metadata              map[string]string `json:"metadata,omitempty"`
-	MetadataRevision      uint64            `json:"metadata_revision,omitempty"`
-	Weight                Weight            `json:"weight"` // the node's relative share of the replicas; default 1
-	Membership            Membership        `json:"membership"`
-	HighestClusterVersion ClusterVersion    `json:"highest_cluster_version"` // the limit of this incarnation's binary
+	MetadataRevision      uint64            `json:"metadata_revision,omitempty"` // Experimental
+	Weight                Weight            `json:"weight"`                      // the node's relative share of the replicas; default 1
+	Membership            Membership        `json:"membership"`                  // Experimental
+	HighestClusterVersion ClusterVersion    `json:"highest_cluster_version"`     // Experimental: the limit of this incarnation's binary
 	// Machine names the computer that the incarnation runs on; "" if it is unknown.
 	Machine string `json:"machine,omitempty" cluster_version:"3"`
 	// Trial counts the registrations at TrialClusterVersion. It exists only so that tests can exercise an upgrade.
-	Trial uint64 `json:"-" cluster_version:"trial"`
+	Trial uint64 `json:"-" cluster_version:"trial"` // Experimental
 }
 
 // Clone returns a copy of the node, or nil if n is nil. The copy does not keep the map in
 // memory. It shares the services and the metadata, which are immutable.
+//
+// Experimental: this may change in any release.
 func (n *Node) Clone() *Node {
 	if n == nil {
 		return nil
@@ -87,6 +97,8 @@ func (n *Node) Clone() *Node {
 }
 
 // Equal reports whether two nodes are the same in every field.
+//
+// Experimental: this may change in any release.
 func (n *Node) Equal(o *Node) bool {
 	if n == o {
 		return true
@@ -109,10 +121,14 @@ func (n *Node) Equal(o *Node) bool {
 }
 
 // Incarnation returns the incarnation that the map names for the node.
+//
+// Experimental: this may change in any release.
 func (n *Node) Incarnation() Incarnation { return Incarnation{n.IncarnationNumber, n.IncarnationID} }
 
 // Address returns an address that identifies the node in messages to operators. It prefers the
 // peer address, then the HTTP address, then the address of the alphabetically first service.
+//
+// Experimental: this may change in any release.
 func (n *Node) Address() string {
 	if addr := cmp.Or(n.PeerAddr, n.HTTPAddr); addr != "" {
 		return addr
@@ -124,11 +140,15 @@ func (n *Node) Address() string {
 }
 
 // HasAddress reports whether the node advertises any address.
+//
+// Experimental: this may change in any release.
 func (n *Node) HasAddress() bool { return n.PeerAddr != "" || n.HTTPAddr != "" || len(n.Services) > 0 }
 
 // SameAddress reports whether two processes listen at the same address and therefore cannot
 // run at the same time. It compares the peer addresses if either process has one, and otherwise the
 // HTTP and service addresses.
+//
+// Experimental: this may change in any release.
 func (n *Node) SameAddress(o *Node) bool {
 	if n.PeerAddr != "" || o.PeerAddr != "" {
 		return n.PeerAddr == o.PeerAddr
@@ -138,9 +158,13 @@ func (n *Node) SameAddress(o *Node) bool {
 
 // MaxMetadataSize is the maximum size of a node's metadata: the bytes of all keys and values.
 // The limit is small because the map contains the metadata of all nodes, and every change is sent to every node.
+//
+// Experimental: this may change in any release.
 const MaxMetadataSize = 4 << 10
 
 // ValidateMetadata reports all errors in a node's metadata at once.
+//
+// Experimental: this may change in any release.
 func ValidateMetadata(metadata map[string]string) error {
 	var errs []error
 	size := 0

@@ -20,26 +20,32 @@ type Settings struct {
 	// has lost all replicas starts empty on other servers.
 	Ephemeral bool `json:"ephemeral,omitempty"`
 	// KeyHash maps keys to hash slots. Binaries that do not know it reject the cluster.
-	KeyHash KeyHash `json:"key_hash"`
+	KeyHash KeyHash `json:"key_hash"` // Experimental
 	// FixedMinInSync means that an operator chose MinInSync. Otherwise MinInSync is always a majority
 	// of the replication factor.
-	FixedMinInSync bool `json:"fixed_min_in_sync,omitempty"`
+	FixedMinInSync bool `json:"fixed_min_in_sync,omitempty"` // Experimental
 	// Revision counts changes to the settings. Restored coordinators adopt the highest revision that a node reports.
-	Revision uint64         `json:"revision,omitempty"`
-	Backup   BackupSchedule `json:"backup,omitzero"`
+	Revision uint64         `json:"revision,omitempty"` // Experimental
+	Backup   BackupSchedule `json:"backup,omitzero"`    // Experimental
 	// IsPassive means that the cluster is a standby, or was closed for a switch. It repeats what the map says, because
 	// nodes store the settings, so coordinators that have lost their state do not open the cluster by accident.
-	IsPassive bool `json:"passive,omitzero" cluster_version:"4"`
+	IsPassive bool `json:"passive,omitzero" cluster_version:"4"` // Experimental
 }
 
 // Majority returns the smallest number of replicas that is more than half of them.
+//
+// Experimental: this may change in any release.
 func Majority(replicas int) int { return replicas/2 + 1 }
 
 // FollowMajority is the SettingsChange.MinInSync that makes min-in-sync follow the replication factor again.
+//
+// Experimental: this may change in any release.
 const FollowMajority = 0
 
 // SettingsChange changes some settings. A nil field keeps its setting, so that concurrent changes of
 // different settings do not undo each other.
+//
+// Experimental: this may change in any release.
 type SettingsChange struct {
 	ReplicationFactor *int `json:"replication_factor,omitempty"`
 	MinInSync         *int `json:"min_in_sync,omitempty"` // a number, or FollowMajority
@@ -81,6 +87,8 @@ func (c SettingsChange) ApplyTo(s Settings) (Settings, error) {
 }
 
 // Validate reports all errors in the settings at once.
+//
+// Experimental: this may change in any release.
 func (s Settings) Validate() error {
 	errs := []error{s.Backup.Validate()}
 	check := func(ok bool, format string, args ...any) {

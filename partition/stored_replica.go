@@ -3,6 +3,8 @@ package partition
 // StoredReplica is a replica that a node found on its disk, as it reports it to the
 // coordinators. For a replica that cannot be opened, Epoch and Lineage are zero. Without such a report,
 // the coordinators would assume that the node has deleted the replica, or never had it.
+//
+// Experimental: this may change in any release.
 type StoredReplica struct {
 	Partition ID
 	Epoch     Epoch // the highest epoch that the node has adopted
@@ -18,8 +20,11 @@ func (r StoredReplica) IsLost() bool { return r.Lineage == 0 }
 
 // Mark records what is known to be wrong with a copy of a partition. A node stores the mark with the copy and reports
 // it to the coordinators (rule C9). A higher mark is worse.
+//
+// Experimental: this may change in any release.
 type Mark uint8
 
+// Experimental: these may change in any release.
 const (
 	// Unmarked means that no corruption is known.
 	Unmarked Mark = iota

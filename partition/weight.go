@@ -10,6 +10,8 @@ import (
 type Weight float64
 
 // The limits of a weight, and the weight of a new node.
+//
+// Experimental: these may change in any release.
 const (
 	MinWeight     Weight = 0.001
 	MaxWeight     Weight = 1_000_000
@@ -17,6 +19,8 @@ const (
 )
 
 // Validate returns an error unless the weight is within its limits.
+//
+// Experimental: this may change in any release.
 func (w Weight) Validate() error {
 	if w >= MinWeight && w <= MaxWeight {
 		return nil
@@ -26,6 +30,8 @@ func (w Weight) Validate() error {
 }
 
 // String returns the weight without an exponent.
+//
+// Experimental: this may change in any release.
 func (w Weight) String() string { return strconv.FormatFloat(float64(w), 'f', -1, 64) }
 
 // thousandths returns the weight as an integer, so that equal shares compare as equal. Zero counts as the default.

@@ -3,6 +3,8 @@
 // the cluster library use the package. The package moves bytes and does not interpret them; its
 // callers identify and verify each other in the handshake. A slow peer never blocks a
 // sender and never makes a queue grow without limit. DESIGN.md describes the frame format.
+//
+// This package is not a supported API: it may change in any release.
 package transport
 
 import (

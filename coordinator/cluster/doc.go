@@ -27,4 +27,7 @@
 //   - Replicate data that is not keys and values: [Protocol].
 //
 // Package coordinatortest runs coordinators in tests, and checks a Storage. DESIGN.md explains the replication.
+//
+// Later releases stay compatible with this package, except for the names that are marked Experimental, and the fields
+// and methods of such types: see docs/reference/compatibility.md.
 package cluster

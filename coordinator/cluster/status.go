@@ -17,15 +17,23 @@ var ErrFenced = mapclient.ErrFenced
 var errClosed = mapclient.ErrClosed
 
 // RejectedError means that the coordinators do not accept the process.
+//
+// Experimental: this may change in any release.
 type RejectedError = mapclient.RejectedError
 
 // Status is what a client knows in addition to the map: the state of the coordinators, and their reports about nodes.
+//
+// Experimental: this may change in any release.
 type Status = mapclient.Status
 
 // CoordinatorStatus is the state of the connection to one coordinator.
+//
+// Experimental: this may change in any release.
 type CoordinatorStatus = mapclient.CoordinatorStatus
 
 // Status returns the state of the connections to the coordinators, and what the coordinators last reported.
+//
+// Experimental: this may change in any release.
 func (c *Client) Status() Status { return c.maps.Status() }
 
 // Err returns why the coordinators do not accept the process now, as a [*RejectedError], or

@@ -94,6 +94,8 @@ func (d *Disk) beforeWrite() error {
 
 // Wrap returns Raft's stores with the faults of the disk. Group calls it. For a coordinator that the
 // test starts itself, use it as coordinator.Config.WrapRaftStores.
+//
+// Experimental: this may change in any release.
 func (d *Disk) Wrap(s coordinator.RaftStores) coordinator.RaftStores {
 	faulty := &faultyStores{LogStore: s.Log, StableStore: s.Stable, disk: d}
 	s.Log = faulty

@@ -4,6 +4,8 @@
 //
 // Every command carries an operation ID, so it is applied at most once no matter how often the client retries it.
 // When a command fails, the error tells whether it may have been applied anyway: see [OutcomeUnknownError].
+//
+// This package is not a supported API: it may change in any release.
 package admin
 
 import (

@@ -184,6 +184,8 @@ func invalidHeaderReason(name string, values []string) string {
 
 // ParseServer returns the base URL for an address in one of the formats of Config.Servers. scheme is
 // used if the address does not specify one.
+//
+// Experimental: this may change in any release.
 func ParseServer(text, scheme string) (string, error) {
 	full := text
 	if !strings.Contains(full, "://") {

@@ -3,6 +3,8 @@ package client
 import "strings"
 
 // Route lists the nodes that took part in a request.
+//
+// Experimental: this may change in any release.
 type Route struct {
 	ReceivedBy string   // the node that received the request
 	ServedBy   string   // the node that served the request
@@ -13,6 +15,8 @@ type Route struct {
 
 // ParseRoute parses i.Route. It returns false if the request had no Explain option. Then only
 // ReceivedBy is set.
+//
+// Experimental: this may change in any release.
 func (i ResponseInfo) ParseRoute() (Route, bool) {
 	r := Route{ReceivedBy: i.Node}
 	if i.Route == "" {

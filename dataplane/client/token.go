@@ -111,6 +111,8 @@ func checkToken(text string) error {
 // a request once if a server rejects the token and the file contains a new one. A request over http:// to
 // another machine fails with ErrTokenNotSent. The HTTP client must not follow redirects, because that would
 // reveal the token to another server.
+//
+// Experimental: this may change in any release.
 func (t *Token) Transport(next http.RoundTripper) http.RoundTripper {
 	return &tokenTransport{token: t, next: next}
 }

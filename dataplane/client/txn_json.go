@@ -8,6 +8,8 @@ import (
 
 // TxnJSON runs a transaction in the JSON of POST /v1/txn, and returns the JSON of the response. It takes the
 // same options as Txn.Do. To retry the transaction after ErrOutcomeUnknown, use IdempotencyKey.
+//
+// Experimental: this may change in any release.
 func (c *Client) TxnJSON(ctx context.Context, transaction []byte, options ...Option) ([]byte, ResponseInfo, error) {
 	op := newPostOperation("txn", txnRoute, transaction)
 	op.header.Set(idempotencyHeader, rand.Text())

@@ -1,6 +1,8 @@
 // Package mapjson defines the JSON that describes the map in the HTTP API. Nodes and
 // coordinators serve the same JSON. The package only converts values; its callers serve
 // them.
+//
+// This package is not a supported API: it may change in any release.
 package mapjson
 
 import (

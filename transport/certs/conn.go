@@ -14,9 +14,13 @@ import (
 
 // FirstByte is the first byte of every TLS connection. Neither Holdfast's protocols nor HTTP requests start with
 // it, so a server can tell whether a peer uses TLS.
+//
+// Experimental: this may change in any release.
 const FirstByte = 0x16
 
 // Peer is the other side of a connection, as identified by its certificate.
+//
+// Experimental: this may change in any release.
 type Peer struct {
 	Identity  Identity
 	Subject   string    // role and name, as in "client/ci"
@@ -44,6 +48,8 @@ func (p *Peer) Check(role Role, name string) error {
 }
 
 // Conn is a TLS connection with the certificates of both sides.
+//
+// Experimental: this may change in any release.
 type Conn struct {
 	*tls.Conn
 	store  *Store
@@ -72,6 +78,8 @@ func (c *Conn) hasPeerCertificate() bool { return len(c.chain) > 0 }
 
 // Server runs the TLS handshake of the accepting side of a connection between processes. The other
 // side must present a certificate of this cluster. The caller must check its role and name.
+//
+// Experimental: this may change in any release.
 func (s *Store) Server(ctx context.Context, raw net.Conn) (*Conn, error) {
 	c := s.newConn(raw, x509.ExtKeyUsageClientAuth)
 	return c.handshake(ctx, tls.Server(meteredConn{raw, c}, &tls.Config{
@@ -85,6 +93,8 @@ func (s *Store) Server(ctx context.Context, raw net.Conn) (*Conn, error) {
 
 // Client runs the TLS handshake of the dialing side of a connection between processes. It does not
 // check the host: the caller checks the peer's role and name.
+//
+// Experimental: this may change in any release.
 func (s *Store) Client(ctx context.Context, raw net.Conn) (*Conn, error) {
 	c := s.newConn(raw, x509.ExtKeyUsageServerAuth)
 	return c.handshake(ctx, tls.Client(raw, &tls.Config{

@@ -14,6 +14,8 @@ import (
 )
 
 // ServerHTTP is ServerForClient for a client of the HTTP interface.
+//
+// Experimental: this may change in any release.
 func (s *Store) ServerHTTP(ctx context.Context, raw net.Conn) (*Conn, error) {
 	return s.ServerForClient(ctx, raw, "h2", "http/1.1")
 }
@@ -21,6 +23,8 @@ func (s *Store) ServerHTTP(ctx context.Context, raw net.Conn) (*Conn, error) {
 // ServerForClient runs the TLS handshake with a client, offering the given protocols by ALPN. A client certificate
 // is optional. If there is one, it must be valid, but need not name an identity; see Conn.Peer. Session tickets are
 // disabled, because a resumed session would skip these checks.
+//
+// Experimental: this may change in any release.
 func (s *Store) ServerForClient(ctx context.Context, raw net.Conn, protocols ...string) (*Conn, error) {
 	c := s.newConn(raw, x509.ExtKeyUsageClientAuth)
 	return c.handshake(ctx, tls.Server(meteredConn{raw, c}, &tls.Config{
@@ -57,6 +61,8 @@ func (c *Conn) verifyHTTPClient(state tls.ConnectionState) error {
 }
 
 // DialHTTP connects to an HTTP server with TLS. Use it as http.Transport.DialTLSContext.
+//
+// Experimental: this may change in any release.
 func (s *Store) DialHTTP(ctx context.Context, network, addr string) (net.Conn, error) {
 	raw, err := resolver.Dial(ctx, network, addr)
 	if err != nil {
@@ -71,11 +77,15 @@ type serverRoleKey struct{}
 // WithServerRole returns a context for requests that must reach a server of the given role. ClientHTTP then
 // rejects the cluster's other processes, so that a node cannot respond in a coordinator's place. A
 // certificate without an identity, such as that of a proxy, is accepted.
+//
+// Experimental: this may change in any release.
 func WithServerRole(ctx context.Context, role Role) context.Context {
 	return context.WithValue(ctx, serverRoleKey{}, role)
 }
 
 // ErrWrongServer means that another process responds at a server's address. No request was sent to it.
+//
+// Experimental: this may change in any release.
 var ErrWrongServer = errors.New("another process responds at the server's address")
 
 // checkServerRole returns ErrWrongServer if the server's certificate names another role than WithServerRole requires.
@@ -99,6 +109,8 @@ func checkServerRole(ctx context.Context, c *tls.Conn) error {
 
 // ClientHTTP runs the TLS handshake with an HTTP server. The server's certificate must be valid for the host
 // in addr, which is HOST:PORT. On failure, ClientHTTP closes raw. See also WithServerRole.
+//
+// Experimental: this may change in any release.
 func (s *Store) ClientHTTP(ctx context.Context, raw net.Conn, addr string) (net.Conn, error) {
 	secured, err := s.handshakeWithServer(ctx, raw, addr)
 	if err != nil {
@@ -132,12 +144,16 @@ func (s *Store) httpClientConfig(host string) *tls.Config {
 }
 
 // ErrRejected means that the other side rejected this process's certificate without reading any data.
+//
+// Experimental: this may change in any release.
 var ErrRejected = errors.New("the other side rejected this process's certificate, and its log says why")
 
 // Explain adds ErrRejected to an alert about this process's certificate. In TLS 1.3, a client may get the
 // alert only after the handshake, when the client has already sent something.
 //
 // Explain must match the error's text, because crypto/tls does not export the type of alerts received over TCP.
+//
+// Experimental: this may change in any release.
 func Explain(err error) error {
 	var alert *net.OpError
 	if errors.As(err, &alert) && alert.Op == "remote error" && strings.Contains(alert.Error(), "certificate") {
@@ -147,6 +163,8 @@ func Explain(err error) error {
 }
 
 // ExplainHTTP adds advice to an HTTP client's error if it was caused by a wrong or missing certificate.
+//
+// Experimental: this may change in any release.
 func ExplainHTTP(err error) error {
 	var unknown x509.UnknownAuthorityError
 	var otherHost x509.HostnameError

@@ -2,6 +2,10 @@
 // holds the certificates of one process and reloads them when their files change. Package transport
 // uses a Store between processes, and package httpguard uses it for HTTP. To create certificates, see
 // package ca.
+//
+// Most of the package is marked Experimental, and a type's mark covers its fields and methods.
+// Later releases stay compatible with this package only in [Open], [Config], [Role] and [Store.Close]: see
+// docs/reference/compatibility.md.
 package certs
 
 import (
@@ -39,6 +43,8 @@ type Config struct {
 
 // Revocations tells a Store which certificates are revoked. Revoked must not block, because it is called for each
 // handshake and HTTP request, and every second for each connection.
+//
+// Experimental: this may change in any release.
 type Revocations interface {
 	// Revoked reports whether a peer's certificate is revoked, by its subject or its serial number.
 	Revoked(p *Peer) bool
@@ -134,6 +140,8 @@ func (s *Store) run(ctx context.Context) {
 
 // Reload reads the files now. If their contents have changed and pass all checks, new connections use the
 // new contents. If a check fails, the Store keeps its current certificates, and both logs and returns the error.
+//
+// Experimental: this may change in any release.
 func (s *Store) Reload() error {
 	s.reload.Lock()
 	defer s.reload.Unlock()
@@ -174,9 +182,13 @@ func (s *Store) replace(old, next *set, now time.Time) {
 }
 
 // Identity returns the identity of this process. It is zero for a client without a certificate.
+//
+// Experimental: this may change in any release.
 func (s *Store) Identity() Identity { return s.current.Load().identity }
 
 // Expires returns the earliest expiry of the process's own certificate and of the CAs that it trusts.
+//
+// Experimental: this may change in any release.
 func (s *Store) Expires() (earliest time.Time) {
 	current := s.current.Load()
 	if current.hasOwnCertificate() {
@@ -193,19 +205,27 @@ func (s *Store) Expires() (earliest time.Time) {
 
 // CheckOwner returns an error unless the certificates belong to a process with this role and name.
 // An empty name means any.
+//
+// Experimental: this may change in any release.
 func (s *Store) CheckOwner(role Role, name string) error {
 	return (&Peer{Identity: s.Identity()}).Check(role, name)
 }
 
 // Generation returns an opaque value. Callers compare it with an earlier one to detect that the certificates changed.
+//
+// Experimental: this may change in any release.
 func (s *Store) Generation() any { return s.current.Load() }
 
 // ErrInUse means that another server of this process has reserved the Store.
+//
+// Experimental: this may change in any release.
 var ErrInUse = errors.New(
 	"the certificates are in use: another server of this process uses them, or has not stopped yet")
 
 // Reserve gives the Store to one server, until the server calls release. A server reserves the Store before it
 // calls SetRevocations and OnRejection. Otherwise a second server could replace the revocations of a running one.
+//
+// Experimental: this may change in any release.
 func (s *Store) Reserve() (release func(), err error) {
 	if !s.isReserved.CompareAndSwap(false, true) {
 		return nil, ErrInUse
@@ -214,9 +234,13 @@ func (s *Store) Reserve() (release func(), err error) {
 }
 
 // SetRevocations sets the source of revocations. Until it is called, no certificate counts as revoked.
+//
+// Experimental: this may change in any release.
 func (s *Store) SetRevocations(r Revocations) { s.revocations.Store(&r) }
 
 // Rejection is a TLS handshake that was rejected because of the other side's certificate.
+//
+// Experimental: this may change in any release.
 type Rejection struct {
 	Addr             string // the peer's address
 	Identity, Serial string // the certificate's values; both "" if there is no certificate
@@ -225,6 +249,8 @@ type Rejection struct {
 
 // OnRejection registers a function that is called for each Rejection. The function must not block, and its result
 // decides whether the Store logs the rejection. By default, the Store logs every rejection.
+//
+// Experimental: this may change in any release.
 func (s *Store) OnRejection(report func(Rejection) (mayLog bool)) { s.onRejection.Store(&report) }
 
 var errRevoked = errors.New("the certificate is revoked")
@@ -245,12 +271,16 @@ func (s *Store) checkRevoked(p *Peer) error {
 }
 
 // IsCA reports whether a serial number is that of a certificate in ca.crt.
+//
+// Experimental: this may change in any release.
 func (s *Store) IsCA(serial string) bool {
 	hasSerial := func(c *x509.Certificate) bool { return serialOf(c) == serial }
 	return slices.ContainsFunc(s.current.Load().caCerts, hasSerial)
 }
 
 // HasIssuer reports whether a serial number belongs to an intermediate certificate in this process's own chain.
+//
+// Experimental: this may change in any release.
 func (s *Store) HasIssuer(serial string) bool {
 	own := s.current.Load().own
 	return own != nil && slices.ContainsFunc(own.Certificate[1:], func(raw []byte) bool {

@@ -4,6 +4,8 @@
 // testing/synctest bubble.
 //
 // The package also provides in-memory HTTP servers and clients, which need no Network; see ListenHTTP.
+//
+// This package is not a supported API: it may change in any release.
 package memnet
 
 import (

@@ -5,6 +5,8 @@
 //
 // Every write is synced, so no acknowledged write is lost even if all servers lose power at once. bbolt commits one
 // transaction at a time with two syncs, which limits the write rate of the whole server.
+//
+// Later releases stay compatible with this package: see docs/reference/compatibility.md.
 package boltstorage
 
 import (

@@ -4,6 +4,8 @@
 //
 // A server that restarts copies its partitions from the other replicas. A partition is lost if all its replicas exit
 // at once, so such a cluster is usually ephemeral: see docs/use/library-advanced.md. Nothing is ever evicted.
+//
+// Later releases stay compatible with this package: see docs/reference/compatibility.md.
 package memstorage
 
 import (

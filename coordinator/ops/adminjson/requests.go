@@ -1,6 +1,8 @@
 // Package adminjson defines the request and response bodies of the admin API. The servers and the client in
 // dataplane/admin share these types, so they cannot disagree about a field. Package mapjson defines the responses that
 // describe the partition map, and openapi.yaml lists all routes.
+//
+// This package is not a supported API: it may change in any release.
 package adminjson
 
 import (
