@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
@@ -49,7 +50,7 @@ type dataResult struct {
 	Created     *bool           `json:"created,omitempty"`
 	Existed     *bool           `json:"existed,omitempty"`
 	ETag        string          `json:"etag,omitempty"`
-	Partition   string          `json:"partition"`
+	Partition   *partition.ID   `json:"partition,omitempty"`
 	Node        string          `json:"node"`
 	Role        string          `json:"role"`
 	Route       string          `json:"route,omitempty"`
@@ -71,15 +72,20 @@ func newValueJSON(value []byte) valueJSON {
 }
 
 func newDataResult(key string, r client.ResponseInfo) dataResult {
-	return dataResult{
-		Key:       mapjson.KeyOf([]byte(key)),
-		Partition: r.Partition,
-		Node:      r.Node,
-		Role:      r.Role,
-		Route:     r.Route,
-		Attempts:  r.Attempts,
-		Millis:    float64(r.Duration.Microseconds()) / 1000,
+	result := dataResult{
+		Key:      mapjson.KeyOf([]byte(key)),
+		Node:     r.Node,
+		Role:     r.Role,
+		Route:    r.Route,
+		Attempts: r.Attempts,
+		Millis:   float64(r.Duration.Microseconds()) / 1000,
 	}
+
+	// The response names the partition in a header, as in "partition-5", which a proxy may have removed.
+	if id, err := partition.ParseID(r.Partition); err == nil {
+		result.Partition = &id
+	}
+	return result
 }
 
 type getCommand struct {

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -36,7 +38,7 @@ func (f nodeSetFlags) nodes(ctx context.Context, cluster *admin.Client) ([]*admi
 }
 
 // forEachNode sends a request to each node in turn and passes the response to show. With --json, it prints all
-// responses as one object instead. A node that fails does not stop the others; the errors are returned at the end.
+// responses as one list instead. A node that fails does not stop the others; the errors are returned at the end.
 //
 // request takes the server before the context, so that a method expression of admin.Server can be passed.
 func forEachNode[T any](
@@ -47,7 +49,7 @@ func forEachNode[T any](
 	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
 	defer cancel()
 
-	responses := map[partition.NodeID]T{}
+	responses := []map[string]any{} // an empty list must not appear as null in JSON
 	var errs []error
 	for _, node := range nodes {
 		id, response, err := request(node, ctx)
@@ -55,7 +57,11 @@ func forEachNode[T any](
 		case err != nil:
 			errs = append(errs, fmt.Errorf("%s: %w", node.URL(), err))
 		case f.JSON:
-			responses[id] = response
+			fields, err := withNodeID(id, response)
+			if err != nil {
+				return err
+			}
+			responses = append(responses, fields)
 		default:
 			if err := show(id, response); err != nil {
 				return err
@@ -72,6 +78,20 @@ func forEachNode[T any](
 		return exitError{errors.Join(errs...), exitNotApplied}
 	}
 	return nil
+}
+
+// withNodeID returns the JSON fields of a node's response, together with the "id" that other lists of nodes contain.
+func withNodeID(id partition.NodeID, response any) (map[string]any, error) {
+	text, err := json.Marshal(response)
+	if err != nil {
+		return nil, err
+	}
+
+	fields := map[string]any{"id": id}
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	err = decoder.Decode(&fields)
+	return fields, err
 }
 
 type compactCommand struct{ nodeSetFlags }

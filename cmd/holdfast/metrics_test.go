@@ -23,7 +23,7 @@ func TestMetricsMatchDocument(t *testing.T) {
 	}
 
 	documented := metricstest.Read(t, "../../docs/reference/metrics.md")
-	node, coordinator := startWithRegistries(t, t.TempDir())
+	node, coordinator := startWithRegistries(t)
 
 	for kind, registry := range map[string]*prometheus.Registry{"node": node, "coordinator": coordinator} {
 		served := registeredMetrics(t, registry)
@@ -44,25 +44,38 @@ func TestMetricsMatchDocument(t *testing.T) {
 }
 
 // startWithRegistries starts a cluster with certificates, and returns the registries of two of its servers.
-func startWithRegistries(t *testing.T, dir string) (node, coordinator *prometheus.Registry) {
+func startWithRegistries(t *testing.T) (node, coordinator *prometheus.Registry) {
 	t.Helper()
-	layout, err := devcluster.LoadLayout(dir, 1, freePorts(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := devcluster.CreateCertificates(dir, layout); err != nil {
-		t.Fatal(err)
-	}
-
 	var registries []*prometheus.Registry // the coordinators start first
-	c := devcluster.New(devcluster.Config{
-		Dir: dir, Layout: layout, Secure: true, DiskReserve: 1 << 20, Logger: slog.New(slog.DiscardHandler),
-		Failed: func(node string, err error) { t.Errorf("%s: %v", node, err) },
+	startCluster(t, devcluster.Config{
+		Secure: true,
 		NewRegistry: func() *prometheus.Registry {
 			registries = append(registries, newRegistry())
 			return registries[len(registries)-1]
 		},
 	})
+	return registries[len(registries)-1], registries[0]
+}
+
+// startCluster completes config, starts a cluster of one node, and returns the addresses of its servers.
+func startCluster(t *testing.T, config devcluster.Config) *devcluster.Layout {
+	t.Helper()
+	config.Dir = t.TempDir()
+	layout, err := devcluster.LoadLayout(config.Dir, 1, freePorts(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if config.Secure {
+		if _, err := devcluster.CreateCertificates(config.Dir, layout); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	config.Layout = layout
+	config.DiskReserve = 1 << 20
+	config.Logger = slog.New(slog.DiscardHandler)
+	config.Failed = func(node string, err error) { t.Errorf("%s: %v", node, err) }
+	c := devcluster.New(config)
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Error(err)
@@ -72,7 +85,7 @@ func startWithRegistries(t *testing.T, dir string) (node, coordinator *prometheu
 	if err := c.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	return registries[len(registries)-1], registries[0]
+	return layout
 }
 
 // A prometheus.Desc shows its name and labels only as text.

@@ -152,9 +152,9 @@ func TestGetPrintsRawValue(t *testing.T) {
 		if code != 0 {
 			t.Errorf("--json: got exit code %d, want 0", code)
 		}
-		for field, want := range map[string]string{"value": "a\x00b\n", "partition": "partition-12"} {
+		for field, want := range map[string]any{"value": "a\x00b\n", "partition": 12.0} {
 			if got := result[field]; got != want {
-				t.Errorf("--json: got the %s %#v, want %q", field, got, want)
+				t.Errorf("--json: got the %s %#v, want %#v", field, got, want)
 			}
 		}
 

@@ -37,9 +37,9 @@ type versionCommand struct {
 
 // Run prints the version.
 func (c *versionCommand) Run(t *terminal) error {
-	details := map[string]string{
+	details := map[string]any{
 		"version":                 buildVersion(),
-		"highest_cluster_version": fmt.Sprint(partition.HighestClusterVersion()),
+		"highest_cluster_version": partition.HighestClusterVersion(),
 		"go":                      runtime.Version(),
 		"os":                      runtime.GOOS,
 		"arch":                    runtime.GOARCH,
