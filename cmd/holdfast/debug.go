@@ -22,7 +22,7 @@ import (
 type debugCommand struct {
 	serverFlags
 	File       string        `arg:"" optional:"" help:"ZIP archive to create, or - for standard output. The default name includes the current time."`
-	CPUProfile time.Duration `name:"cpu-profile" placeholder:"DURATION" default:"1s" limit:"0 to 30s, in whole seconds" help:"Duration of each CPU profile. 0 disables CPU profiling."`
+	CPUProfile time.Duration `name:"cpu-profile" env:"-" placeholder:"DURATION" default:"1s" limit:"0 to 30s, in whole seconds" help:"Duration of each CPU profile. 0 disables CPU profiling."`
 }
 
 const (

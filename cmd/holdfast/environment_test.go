@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -56,6 +57,43 @@ func TestNoFlagReadsKubernetesServiceVariables(t *testing.T) {
 		if ofService.MatchString(name) {
 			t.Errorf("a service would set %s: rename the flag, or give it no variable", name)
 		}
+	}
+}
+
+// kong gives every flag a variable unless its tag says env:"-". A variable that is exported for one purpose must not
+// change what another command does, as HOLDFAST_STALE once made every read stale.
+func TestOnlyServersAndConnectionsHaveVariables(t *testing.T) {
+	t.Parallel()
+	servers := append([]string{"dev"}, serverCommands...)
+	ofCredentials := []string{"certs-dir", "token-file", "encryption-key-file"}
+	ofConnection := []string{"server", "cluster", "timeout"}
+
+	for _, command := range allCommands().Leaves(false) {
+		if slices.Contains(servers, command.Path()) {
+			continue
+		}
+
+		_, connects := command.Target.Addr().Interface().(clientCommand)
+		for _, flag := range slices.Concat(command.AllFlags(false)...) {
+			isConnection := connects && slices.Contains(ofConnection, flag.Name)
+			isIntended := isConnection || slices.Contains(ofCredentials, flag.Name) || flag.Name == "config"
+			if len(flag.Envs) > 0 && !isIntended {
+				t.Errorf(`%s --%s reads %s: add env:"-" to its tag`, command.FullPath(), flag.Name, flag.Envs[0])
+			}
+		}
+	}
+}
+
+func TestVariablesOfEarlierReleasesAreIgnored(t *testing.T) {
+	t.Setenv("HOLDFAST_STALE", "true")
+	t.Setenv("HOLDFAST_JSON", "not a boolean")
+
+	line, err := parseArgs(t, "get", "k")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if line.Get.Stale {
+		t.Error("got a stale read, want HOLDFAST_STALE to have no effect")
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 // dataFlags are the flags of the commands that read or write keys.
 type dataFlags struct {
 	serverFlags
-	Verbose bool `short:"v" help:"Print which nodes handled the request, and how long it took."`
+	Verbose bool `short:"v" env:"-" help:"Print which nodes handled the request, and how long it took."`
 }
 
 func (f dataFlags) explainOptions() []client.Option {
@@ -91,7 +91,7 @@ func newDataResult(key string, r client.ResponseInfo) dataResult {
 type getCommand struct {
 	dataFlags
 	Key   string `arg:"" help:"The key."`
-	Stale bool   `help:"Read from any replica, even if its value may be stale."`
+	Stale bool   `env:"-" help:"Read from any replica, even if its value may be stale."`
 }
 
 // Run prints the value, byte for byte.

@@ -38,7 +38,7 @@ func (f nodeFlags) waitError(err error) error {
 
 type drainCommand struct {
 	nodeFlags
-	Detach bool `help:"Do not wait until the node is empty."`
+	Detach bool `env:"-" help:"Do not wait until the node is empty."`
 }
 
 // Run drains a node.
@@ -89,7 +89,7 @@ type removeCommand struct {
 	nodeFlags
 	Lost   bool `env:"-" help:"Remove the node at once, without draining it. Its process must be permanently stopped, and its disk must be lost."`
 	Yes    bool `env:"-" help:"With --lost: do not ask for confirmation."`
-	Detach bool `help:"Do not wait until the node is removed."`
+	Detach bool `env:"-" help:"Do not wait until the node is removed."`
 	Revoke bool `env:"-" help:"Also revoke the node's certificates, so that it cannot rejoin with an empty disk. To undo this, run holdfast cert unrevoke."`
 }
 

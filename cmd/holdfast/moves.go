@@ -81,7 +81,7 @@ func planSummary(plan *mapjson.Plan) string {
 
 type movesListCommand struct {
 	serverFlags
-	Watch bool `short:"w" excludes:"json" help:"Show progress until all moves have finished."`
+	Watch bool `short:"w" env:"-" excludes:"json" help:"Show progress until all moves have finished."`
 }
 
 // Run lists the moves.
@@ -254,8 +254,8 @@ func (c *movesResumeCommand) Run(ctx context.Context, t *terminal, cluster *admi
 type movesThrottleCommand struct {
 	adminFlags
 	Rate                      rateLimit `arg:"" placeholder:"SIZE" limit:"at least 64KiB, or 0 for no limit" help:"Maximum rebalancing traffic per node and second, such as 32MiB. holdfast moves shows the current rate."`
-	MaxConcurrentMoves        int       `placeholder:"N" default:"-1" help:"Also limit the moves in progress in the cluster. -1 keeps the current limit."`
-	MaxConcurrentMovesPerNode int       `placeholder:"N" default:"-1" help:"Also limit the moves in progress for each node. -1 keeps the current limit."`
+	MaxConcurrentMoves        int       `env:"-" placeholder:"N" default:"-1" help:"Also limit the moves in progress in the cluster. -1 keeps the current limit."`
+	MaxConcurrentMovesPerNode int       `env:"-" placeholder:"N" default:"-1" help:"Also limit the moves in progress for each node. -1 keeps the current limit."`
 }
 
 // keepMoveLimit is the default of both --max-concurrent-moves flags. It cannot be 0, which is a valid limit.

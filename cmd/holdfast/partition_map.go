@@ -48,7 +48,7 @@ func nodeAddress(n *mapjson.Node) string {
 
 type partitionsCommand struct {
 	serverFlags
-	Partition string `placeholder:"N" help:"List only this partition: 5 or partition-5."`
+	Partition string `env:"-" placeholder:"N" help:"List only this partition: 5 or partition-5."`
 }
 
 // Run lists the partitions.

@@ -76,7 +76,7 @@ type settingsSetCommand struct {
 	adminFlags
 	Name   string `arg:"" help:"The setting: replication-factor, min-in-sync or expect-nodes."`
 	Value  string `arg:"" help:"A number. For min-in-sync, the value majority restores the default, which follows the replication factor."`
-	Detach bool   `help:"Do not wait for the setting to take effect."`
+	Detach bool   `env:"-" help:"Do not wait for the setting to take effect."`
 }
 
 // Run changes a setting.

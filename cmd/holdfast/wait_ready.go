@@ -12,7 +12,7 @@ import (
 
 type waitReadyCommand struct {
 	Server  []string      `placeholder:"URL" env:"HOLDFAST_SERVER" each:"" default:"127.0.0.1:7070" help:"Servers to wait for. All of them must reach the state."`
-	For     string        `placeholder:"STATE" enum:"sync,ready,startup" default:"sync" help:"State to wait for. sync: the next node may be stopped (nodes only). ready: the server can handle requests. startup: the next server may be started."`
+	For     string        `env:"-" placeholder:"STATE" enum:"sync,ready,startup" default:"sync" help:"State to wait for. sync: the next node may be stopped (nodes only). ready: the server can handle requests. startup: the next server may be started."`
 	Timeout time.Duration `placeholder:"DURATION" default:"5m" help:"Maximum total time to wait for the servers."`
 	credentialFlags
 }
