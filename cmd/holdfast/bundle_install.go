@@ -24,7 +24,7 @@ import (
 type bundleInstallCommand struct {
 	File    string        `arg:"" help:"A .tar file from holdfast bundle create, or - for standard input."`
 	Renew   bool          `env:"-" help:"Replace the certificates of an earlier bundle, and keep the configuration. Running servers load them within 10 seconds."`
-	Timeout time.Duration `env:"-" placeholder:"DURATION" default:"30s" help:"Maximum time to wait for the servers to start, and again for the cluster to become healthy."`
+	Timeout time.Duration `placeholder:"DURATION" default:"30s" help:"Maximum time to wait for the servers to start, and again for the cluster to become healthy."`
 }
 
 // Run installs a bundle.

@@ -30,7 +30,7 @@ type certCommand struct {
 
 type certCreateCACommand struct {
 	CertsDir    directory     `required:"" env:"-" placeholder:"DIR" help:"Directory for ca.crt and ca.key. It is created if it does not exist."`
-	ClusterName string        `required:"" env:"-" placeholder:"NAME" help:"Name of the cluster, which appears in all its certificates."`
+	ClusterName string        `required:"" placeholder:"NAME" help:"Name of the cluster, which appears in all its certificates."`
 	Lifetime    time.Duration `env:"-" placeholder:"DURATION" computed:"10 years" help:"Time after which the CA expires."`
 }
 
@@ -51,7 +51,7 @@ func (c *certCreateCACommand) Run(t *terminal) error {
 type certFlags struct {
 	CertsDir    directory     `required:"" env:"-" placeholder:"DIR" help:"Directory for the certificate, its key and ca.crt. It is created if it does not exist."`
 	CAKey       filePath      `name:"ca-key" env:"-" placeholder:"FILE" computed:"ca.key in --certs-dir, or that of the user's cluster" help:"Key of the CA. Its certificate must be in ca.crt beside it, or in --certs-dir."`
-	ClusterName string        `env:"-" placeholder:"NAME" computed:"the name in the CA's certificate" help:"Name of the cluster."`
+	ClusterName string        `placeholder:"NAME" computed:"the name in the CA's certificate" help:"Name of the cluster."`
 	Lifetime    time.Duration `env:"-" placeholder:"DURATION" computed:"5 years" help:"Time after which the certificate expires."`
 	Overwrite   bool          `env:"-" help:"Replace the certificate that is in --certs-dir. A running server loads the new one within 10 seconds."`
 }

@@ -22,7 +22,10 @@ type features map[string]bool
 func TestCommandsKeepTheirPromises(t *testing.T) {
 	t.Parallel()
 	promised := readLines(t, "scripts/compatibility/commands.txt")
-	offered := features{"variable " + tokenVariable: true}
+	offered := features{}
+	for _, name := range []string{tokenVariable, sourceUserVariable, sourcePasswordVariable} {
+		offered["variable "+name] = true
+	}
 	offered.addCommand(allCommands(), true, promised)
 
 	// The help may reword the meaning of an exit code, so the list identifies it by a name.

@@ -62,22 +62,20 @@ func TestNoFlagReadsKubernetesServiceVariables(t *testing.T) {
 
 // kong gives every flag a variable unless its tag says env:"-". A variable that is exported for one purpose must not
 // change what another command does, as HOLDFAST_STALE once made every read stale.
-func TestOnlyServersAndConnectionsHaveVariables(t *testing.T) {
+func TestNoFlagHasVariableByAccident(t *testing.T) {
 	t.Parallel()
 	servers := append([]string{"dev"}, serverCommands...)
-	ofCredentials := []string{"certs-dir", "token-file", "encryption-key-file"}
-	ofConnection := []string{"server", "cluster", "timeout"}
+	intended := []string{
+		"config", "server", "cluster", "cluster-name", "timeout", "certs-dir", "token-file", "encryption-key-file", "json", "verbose",
+	}
 
 	for _, command := range allCommands().Leaves(false) {
 		if slices.Contains(servers, command.Path()) {
 			continue
 		}
 
-		_, connects := command.Target.Addr().Interface().(clientCommand)
 		for _, flag := range slices.Concat(command.AllFlags(false)...) {
-			isConnection := connects && slices.Contains(ofConnection, flag.Name)
-			isIntended := isConnection || slices.Contains(ofCredentials, flag.Name) || flag.Name == "config"
-			if len(flag.Envs) > 0 && !isIntended {
+			if len(flag.Envs) > 0 && !slices.Contains(intended, flag.Name) {
 				t.Errorf(`%s --%s reads %s: add env:"-" to its tag`, command.FullPath(), flag.Name, flag.Envs[0])
 			}
 		}
@@ -86,7 +84,6 @@ func TestOnlyServersAndConnectionsHaveVariables(t *testing.T) {
 
 func TestVariablesOfEarlierReleasesAreIgnored(t *testing.T) {
 	t.Setenv("HOLDFAST_STALE", "true")
-	t.Setenv("HOLDFAST_JSON", "not a boolean")
 
 	line, err := parseArgs(t, "get", "k")
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 // dataFlags are the flags of the commands that read or write keys.
 type dataFlags struct {
 	serverFlags
-	Verbose bool `short:"v" env:"-" help:"Print which nodes handled the request, and how long it took."`
+	Verbose bool `short:"v" help:"Print which nodes handled the request, and how long it took."`
 }
 
 func (f dataFlags) explainOptions() []client.Option {

@@ -100,7 +100,7 @@ func (t *terminal) confirm(ctx context.Context) error {
 
 // outputFlags control how a command prints its result.
 type outputFlags struct {
-	JSON bool `name:"json" env:"-" help:"Print JSON."`
+	JSON bool `name:"json" help:"Print JSON."`
 }
 
 // printResult prints result as JSON if --json is set, and text otherwise.
