@@ -142,7 +142,7 @@ other_systems() {
   go list -C scripts/compare -deps ./... >/dev/null || return # a new import of the product needs go mod tidy there
   (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64 && go run ./typecheck -dir ../scripts/compare linux/amd64) || return
 
-  # Applications on Windows may import every supported package except the data node.
+  # Applications on Windows may import these packages.
   local importable='./coordinator/... ./partition/... ./transport/... ./dataplane/admin ./dataplane/client/...'
   go run -C .ci ./typecheck -dir .. -packages "$importable" windows/amd64
 }
@@ -181,11 +181,12 @@ full_chaos() {
   chaos "${flags[@]}" "$@"
 }
 
-# These stages only compute, and measure no time. The first four depend on nothing but the sources, so nightly does
+# These stages only compute, and measure no time. The first five depend on nothing but the sources, so nightly does
 # not repeat them.
 ci_background() {
   local -x GOGC=400
   stage lint make lint
+  stage compatibility make compatibility
   stage workflows make lint-workflows
   stage other-systems other_systems
   stage systemd-units unit_exposure

@@ -4,51 +4,33 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// supportedPackages are the Go API for applications.
-var supportedPackages = []string{
-	"coordinator",
-	"coordinator/cluster",
-	"coordinator/cluster/boltstorage",
-	"coordinator/cluster/memstorage",
-	"coordinator/coordinatortest",
-	"coordinator/ops/adminjson",
-	"dataplane",
-	"dataplane/admin",
-	"dataplane/client",
-	"dataplane/client/lock",
-	"partition",
-	"partition/mapjson",
-	"transport",
-	"transport/certs",
-	"transport/memnet",
-}
+// Each importable package shows on pkg.go.dev on which side of the promise it stands.
+const (
+	supportedNotice   = "Later releases stay compatible with this package"
+	unsupportedNotice = "This package is not a supported API: it may change in any release."
+)
 
-// unsupportedNotice is in the package comment of every other importable package.
-const unsupportedNotice = "This package is not a supported API: it may change in any release."
-
-func TestUnsupportedPackagesSaySo(t *testing.T) {
+func TestPackagesSayWhetherTheyAreSupported(t *testing.T) {
 	t.Parallel()
-	comments := importablePackages(t)
-	for _, dir := range supportedPackages {
-		if _, ok := comments[dir]; !ok {
-			t.Errorf("%s is listed as supported, but is not an importable package", dir)
-		}
+	promises, err := os.ReadFile(filepath.Join(root, "scripts/compatibility/go.txt"))
+	if err != nil {
+		t.Fatal(err)
 	}
 
-	for dir, comment := range comments {
-		supported := slices.Contains(supportedPackages, dir)
-		hasNotice := strings.Contains(comment, unsupportedNotice)
-		if supported && hasNotice {
-			t.Errorf("%s is supported, but its package comment says %q", dir, unsupportedNotice)
+	for dir, comment := range importablePackages(t) {
+		want, wrong := unsupportedNotice, supportedNotice
+		if strings.Contains("\n"+string(promises), "\n"+dir+": ") {
+			want, wrong = wrong, want
 		}
-		if !supported && !hasNotice {
-			t.Errorf("%s: make the package internal, or add %q to its package comment", dir, unsupportedNotice)
+		if !strings.Contains(comment, want) || strings.Contains(comment, wrong) {
+			t.Errorf("%s: unless the package becomes internal, its comment must say %q, and not %q", dir, want, wrong)
 		}
 	}
 }
