@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"go/ast"
 	"go/constant"
-	"go/token"
 	"go/types"
 	"log"
 	"os"
@@ -53,14 +52,19 @@ func main() {
 		log.Fatalf("the packages of %s must exist and compile: %v", listPath, err)
 	}
 
-	s := surface{promised: map[types.Object]bool{}, reached: map[types.Object]string{}}
+	s := surface{packages: loaded}
 	for _, p := range loaded {
-		s.addPackage(p)
+		s.findMarks(p)
+	}
+	for _, p := range loaded {
+		for _, name := range p.Types.Scope().Names() {
+			s.addName(p.Types.Scope().Lookup(name))
+		}
 	}
 
 	faults := report(without(listed, s.lines), "These promised Go names were removed or changed. Restore them, and add "+
 		"new names beside them. An interface must keep exactly its methods, because users implement it:")
-	faults += report(s.leaks(), "These promised names reach types that are not promised. Use other types, or mark "+
+	faults += report(s.leaks, "These promised names reach types that are not promised. Use other types, or mark "+
 		"new names as Experimental:")
 	if faults == 0 {
 		faults += report(without(s.lines, listed), "These Go names are new. Mark them as Experimental in their "+
@@ -84,85 +88,90 @@ func without(lines, others []string) []string {
 
 // A surface collects what the packages promise.
 type surface struct {
+	packages []*packages.Package
+	marked   []ast.Node   // the declarations and fields that are experimental
+	current  types.Object // the name that is being described
 	lines    []string
-	promised map[types.Object]bool
-	reached  map[types.Object]string // the types in promised signatures, each with one line that contains it
-	pending  []types.Object          // the types in the line that is being described
+	leaks    []string
 }
 
-func (s *surface) addPackage(p *packages.Package) {
-	marked := markedRanges(p)
-	isPromised := func(o types.Object) bool {
-		return o.Exported() && !slices.ContainsFunc(marked, func(r [2]token.Pos) bool { return r[0] <= o.Pos() && o.Pos() < r[1] })
-	}
-
-	for _, name := range p.Types.Scope().Names() {
-		o := p.Types.Scope().Lookup(name)
-		if !isPromised(o) {
-			continue
-		}
-		s.promised[o] = true
-
-		switch o := o.(type) {
-		case *types.Const:
-			// Plain numbers and durations are limits and defaults, whose values may change.
-			named, ok := o.Type().(*types.Named)
-			value := ""
-			if isEnum := ok && named.Obj().Pkg() == o.Pkg(); isEnum || o.Val().Kind() == constant.String {
-				value = " = " + o.Val().ExactString()
+func (s *surface) findMarks(p *packages.Package) {
+	isMark := func(c *ast.CommentGroup) bool { return experimentalMark.MatchString(c.Text()) }
+	for _, file := range p.Syntax {
+		for node, comments := range ast.NewCommentMap(p.Fset, file, file.Comments) {
+			if node != file && slices.ContainsFunc(comments, isMark) {
+				s.marked = append(s.marked, node)
 			}
-			s.add(o, "const %s %s%s", name, s.describe(o.Type()), value)
-		case *types.Var:
-			s.add(o, "var %s %s", name, s.describe(o.Type()))
-		case *types.Func:
-			s.add(o, "func %s%s", name, s.signature(o.Signature()))
-		case *types.TypeName:
-			s.addType(o, isPromised)
 		}
 	}
 }
 
-func (s *surface) addType(o *types.TypeName, isPromised func(types.Object) bool) {
+func (s *surface) isPromised(o types.Object) bool {
+	isMarked := slices.ContainsFunc(s.marked, func(n ast.Node) bool { return n.Pos() <= o.Pos() && o.Pos() < n.End() })
+	isListed := slices.ContainsFunc(s.packages, func(p *packages.Package) bool { return p.Types == o.Pkg() })
+	return o.Exported() && isListed && !isMarked
+}
+
+func (s *surface) addName(o types.Object) {
+	if !s.isPromised(o) {
+		return
+	}
+	s.current = o
+
+	switch o := o.(type) {
+	case *types.Const:
+		// Plain numbers and durations are limits and defaults, whose values may change.
+		named, ok := o.Type().(*types.Named)
+		value := ""
+		if isEnum := ok && named.Obj().Pkg() == o.Pkg(); isEnum || o.Val().Kind() == constant.String {
+			value = " = " + o.Val().ExactString()
+		}
+		s.add("const %s %s%s", o.Name(), s.describe(o.Type()), value)
+	case *types.Var:
+		s.add("var %s %s", o.Name(), s.describe(o.Type()))
+	case *types.Func:
+		s.add("func %s%s", o.Name(), s.signature(o.Signature()))
+	case *types.TypeName:
+		s.addType(o)
+	}
+}
+
+func (s *surface) addType(o *types.TypeName) {
 	named, ok := o.Type().(*types.Named)
 	if !ok {
-		s.add(o, "type %s = %s", o.Name(), s.describe(o.Type()))
+		s.add("type %s = %s", o.Name(), s.describe(o.Type()))
 		return
 	}
 
 	if fields, ok := named.Underlying().(*types.Struct); ok {
-		s.add(o, "type %s struct", o.Name())
+		s.add("type %s struct", o.Name())
 		isPlain := fields.NumFields() > 0
 		for f := range fields.Fields() {
 			switch {
-			case !isPromised(f):
+			case !s.isPromised(f):
 				isPlain = false
 			case f.Embedded():
-				s.add(o, "type %s struct, embedded %s", o.Name(), s.describe(f.Type()))
+				s.add("type %s struct, embedded %s", o.Name(), s.describe(f.Type()))
 			default:
-				s.add(o, "type %s struct, %s %s", o.Name(), f.Name(), s.describe(f.Type()))
+				s.add("type %s struct, %s %s", o.Name(), f.Name(), s.describe(f.Type()))
 			}
 		}
 		if isPlain && types.Comparable(named) {
-			s.add(o, "type %s struct, comparable", o.Name())
+			s.add("type %s struct, comparable", o.Name())
 		}
 	} else {
-		s.add(o, "type %s %s", o.Name(), s.describe(named.Underlying()))
+		s.add("type %s %s", o.Name(), s.describe(named.Underlying()))
 	}
 
 	for m := range named.Methods() {
-		if isPromised(m) {
-			s.add(o, "method (%s) %s%s", s.describe(m.Signature().Recv().Type()), m.Name(), s.signature(m.Signature()))
+		if s.isPromised(m) {
+			s.add("method (%s) %s%s", s.describe(m.Signature().Recv().Type()), m.Name(), s.signature(m.Signature()))
 		}
 	}
 }
 
-func (s *surface) add(o types.Object, format string, args ...any) {
-	line := strings.TrimPrefix(o.Pkg().Path(), module) + ": " + fmt.Sprintf(format, args...)
-	s.lines = append(s.lines, line)
-	for _, reached := range s.pending {
-		s.reached[reached] = line
-	}
-	s.pending = nil
+func (s *surface) add(format string, args ...any) {
+	s.lines = append(s.lines, strings.TrimPrefix(s.current.Pkg().Path(), module)+": "+fmt.Sprintf(format, args...))
 }
 
 // describe spells a type without aliases and names of parameters, because changing those breaks nobody.
@@ -172,8 +181,10 @@ func (s *surface) describe(t types.Type) string {
 		if t.Obj().Pkg() == nil {
 			return t.Obj().Name()
 		}
-		s.pending = append(s.pending, t.Obj())
 		name := t.Obj().Pkg().Name() + "." + t.Obj().Name()
+		if !s.isPromised(t.Obj()) && !stablePackage.MatchString(t.Obj().Pkg().Path()) {
+			s.leaks = append(s.leaks, s.current.Pkg().Name()+"."+s.current.Name()+" reaches "+name)
+		}
 		if t.TypeArgs().Len() > 0 {
 			name += "[" + join(slices.Collect(t.TypeArgs().Types()), s.describe) + "]"
 		}
@@ -217,26 +228,4 @@ func join[T any](items []T, describe func(T) string) string {
 		texts = append(texts, describe(item))
 	}
 	return strings.Join(texts, ", ")
-}
-
-func (s *surface) leaks() (lines []string) {
-	for o, line := range s.reached {
-		if !s.promised[o] && !stablePackage.MatchString(o.Pkg().Path()) {
-			lines = append(lines, fmt.Sprintf("%s reaches %s.%s", line, o.Pkg().Path(), o.Name()))
-		}
-	}
-	return lines
-}
-
-// markedRanges returns the positions of the declarations and fields whose comments mark them as experimental.
-func markedRanges(p *packages.Package) (ranges [][2]token.Pos) {
-	for _, file := range p.Syntax {
-		for node, comments := range ast.NewCommentMap(p.Fset, file, file.Comments) {
-			isMarked := slices.ContainsFunc(comments, func(c *ast.CommentGroup) bool { return experimentalMark.MatchString(c.Text()) })
-			if _, isFile := node.(*ast.File); isMarked && !isFile {
-				ranges = append(ranges, [2]token.Pos{node.Pos(), node.End()})
-			}
-		}
-	}
-	return ranges
 }
