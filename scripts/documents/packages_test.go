@@ -25,7 +25,8 @@ func TestPackagesSayWhetherTheyAreSupported(t *testing.T) {
 	}
 
 	for dir, comment := range importablePackages(t) {
-		want, wrong := unsupportedNotice, supportedNotice
+		want := unsupportedNotice
+		wrong := supportedNotice
 		if strings.Contains("\n"+string(promises), "\n"+dir+": ") {
 			want, wrong = wrong, want
 		}
