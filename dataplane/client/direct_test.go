@@ -42,6 +42,7 @@ func newFakeCluster(t *testing.T, names ...string) *fakeCluster {
 
 func (m *fakeCluster) handle(name string, w http.ResponseWriter, r *http.Request) {
 	if wait, err := time.ParseDuration(r.URL.Query().Get("wait")); err == nil && m.holdsPolls {
+		m.keyRequests[name].Add(1)
 		select {
 		case <-time.After(wait):
 		case <-r.Context().Done():

@@ -245,3 +245,33 @@ func TestWaitLeavesOldCluster(t *testing.T) {
 		}
 	})
 }
+
+// A poll may outlast the map. The next one must wait for a new map, because the configured servers may be coordinators
+// that cannot relay it.
+func TestWaitWithoutDeadlineKeepsRoutingDirectly(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newFakeCluster(t, "n1", "n2")
+		m.holdsPolls = true
+		coordinator, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasPrefix(r.URL.Path, "/v1/kv/") {
+				problem(http.StatusForbidden, "token-required")(w, r)
+				return
+			}
+			m.handle("c1", w, r)
+		})
+		m.urls["c1"] = coordinator
+		c := m.client(t, "c1")
+
+		if _, err := c.Get(t.Context(), "k"); err != nil {
+			t.Fatal(err)
+		}
+		pass(12 * time.Second) // the map is too young to be renewed, and expires during the first poll
+
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Minute, cancel)
+		if _, err := c.Wait(ctx, "k", `"1-1"`); ctx.Err() == nil {
+			t.Errorf("got %v, want that the wait continues", err)
+		}
+	})
+}
