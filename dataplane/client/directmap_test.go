@@ -255,7 +255,7 @@ func TestWaitWithoutDeadlineKeepsRoutingDirectly(t *testing.T) {
 		m.holdsPolls = true
 		coordinator, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
 			if strings.HasPrefix(r.URL.Path, "/v1/kv/") {
-				problem(http.StatusForbidden, "token-required")(w, r)
+				problem(http.StatusUnauthorized, "token-required")(w, r)
 				return
 			}
 			m.handle("c1", w, r)
@@ -272,6 +272,24 @@ func TestWaitWithoutDeadlineKeepsRoutingDirectly(t *testing.T) {
 		time.AfterFunc(time.Minute, cancel)
 		if _, err := c.Wait(ctx, "k", `"1-1"`); ctx.Err() == nil {
 			t.Errorf("got %v, want that the wait continues", err)
+		}
+	})
+}
+
+// A node that has just responded is alive, whereas the map may still list one that is not.
+func TestDirectWaitStaysWithItsNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newFakeCluster(t, "n1", "n2", "n3")
+		m.holdsPolls = true
+
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(90*time.Second, cancel)
+		if _, err := m.client(t, "n3").Wait(ctx, "k", `"1-1"`); err == nil {
+			t.Fatal("the wait has ended without a change")
+		}
+		if got := m.counts(); got != "0 5 0" {
+			t.Errorf("polls by node %s, want 0 5 0", got)
 		}
 	})
 }

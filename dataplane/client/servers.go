@@ -120,6 +120,10 @@ func (c *Client) chooseServers(ctx context.Context, op *operation) (servers []st
 	if target == "" || c.servers.isAvoided(target) {
 		return servers, ""
 	}
-	servers = slices.DeleteFunc(servers, func(s string) bool { return s == target })
-	return append([]string{target}, servers...), target
+	return withFirst(servers, target), target
+}
+
+func withFirst(servers []string, first string) []string {
+	others := slices.DeleteFunc(servers, func(s string) bool { return s == first })
+	return append([]string{first}, others...)
 }
