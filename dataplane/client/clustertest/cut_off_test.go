@@ -30,7 +30,7 @@ const (
 )
 
 // A node that is cut off still responds to its clients. Their watches must not pass for current, whenever they have
-// begun, and must move to a healthy node if they know one.
+// begun, and must move to a healthy node if they know one and receive no changes.
 func TestWatchesAtNodeThatIsCutOff(t *testing.T) {
 	t.Parallel()
 	cuts := map[string]struct {
@@ -51,6 +51,7 @@ func TestWatchesAtNodeThatIsCutOff(t *testing.T) {
 						maxAge = 10 * time.Second // a stream that ends because of its age resumes at the first server
 					}
 					c := startClockCluster(t, cut.replicas, maxAge)
+					c.watchesMayStay = cut.replicas == 1 && start != "new"
 
 					if start != "new" {
 						c.follow()
@@ -70,6 +71,31 @@ func TestWatchesAtNodeThatIsCutOff(t *testing.T) {
 	}
 }
 
+// No node can resume a watch while one of its partitions has no reachable replica, so a running watch must stay.
+func TestWatchOutlastsLossOfPartition(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startClockCluster(t, 1, time.Hour)
+		m, err := c.connect(c.servers[:2]...).Mirror(c.ctx, "clock/")
+		must(t, err)
+		defer m.Close()
+
+		for _, other := range []string{"c1", "n1", "n2"} {
+			c.group.Network.CutBoth("n3", other)
+		}
+		<-time.After(time.Minute)
+		before := m.View()
+		<-time.After(2 * time.Second)
+
+		if m.View() == before {
+			t.Error("the mirror no longer receives the changes of the other partitions")
+		}
+		if m.Age() < time.Minute {
+			t.Errorf("got an Age of %v, want the length of the outage", m.Age())
+		}
+	})
+}
+
 // clockCluster has three nodes, and writes the time to a key of each partition twice a second.
 type clockCluster struct {
 	t       *testing.T
@@ -80,6 +106,8 @@ type clockCluster struct {
 	lock    string // a lock whose primary is n3
 	began   time.Time
 
+	watchesMayStay bool // n1 keeps sending the changes of some partitions
+
 	running   sync.WaitGroup
 	followers []*follower
 }
@@ -88,6 +116,7 @@ type clockCluster struct {
 type follower struct {
 	name        string
 	knowsOthers bool
+	mustMove    bool
 	began       time.Time
 	// shown is the time of the oldest value that the follower has, in nanoseconds since the cluster began.
 	shown atomic.Int64
@@ -178,6 +207,7 @@ func (c *clockCluster) follow() {
 		for _, servers := range [][]string{c.servers[:1], c.servers} {
 			f := &follower{name: fmt.Sprintf("%s with %d servers", kind, len(servers)), began: time.Now()}
 			f.knowsOthers = len(servers) > 1
+			f.mustMove = f.knowsOthers && (kind == "Observe" || !c.watchesMayStay)
 			c.followers = append(c.followers, f)
 
 			user := c.connect(servers...)
@@ -220,7 +250,7 @@ func (c *clockCluster) mirror(user *client.Client, f *follower) error {
 		if staleness > m.Age()+maxUnreported {
 			return fmt.Errorf("it is %v stale with an Age of %v", staleness, m.Age())
 		}
-		if f.knowsOthers && m.Age() > maxStay {
+		if f.mustMove && m.Age() > maxStay {
 			return fmt.Errorf("it has an Age of %v", m.Age())
 		}
 	}
@@ -266,13 +296,13 @@ func (c *clockCluster) observe(user *client.Client, f *follower) error {
 	return nil
 }
 
-// checkFor checks at each step that the followers that know healthy nodes have recent values.
+// checkFor checks at each step that the followers that must move have recent values.
 func (c *clockCluster) checkFor(d time.Duration) {
 	for range d / time.Second {
 		<-time.After(time.Second)
 		for _, f := range c.followers {
 			staleness := min(c.now()-time.Duration(f.shown.Load()), time.Since(f.began))
-			if f.knowsOthers && staleness > maxStay {
+			if f.mustMove && staleness > maxStay {
 				c.t.Fatalf("%s is %v stale, want that it has moved to a healthy node", f.name, staleness)
 			}
 		}

@@ -123,6 +123,19 @@ describe("a watch", () => {
     assert.deepEqual(bookmarks, [2, 4, 8, 0]);
   });
 
+  it("stays at a node that is behind while changes arrive", async (t) => {
+    const message = { events: [{ type: "put", key: "k" }, { type: "bookmark", behind: [3] }] };
+    const { client } = simulate(t, [stream(...times(9, message))]);
+    let now = 0;
+    Date.now.mock.mockImplementation(() => now);
+
+    for await (const { type } of client.watch("k")) {
+      if (type === "disconnected") break;
+      if (type === "bookmark") now += 10_000;
+    }
+    assert.equal(now, 90_000);
+  });
+
   it("waits as long as the node asks", async (t) => {
     assert.deepEqual(await watchDelays(t, 2, [stream({ events: [end(8)] })]), [8000, 8000]);
   });
