@@ -55,7 +55,8 @@ func (c *importCommand) importFile(ctx context.Context, t *terminal, kv *client.
 	case err != nil:
 		return err
 	case progress.failed > 0:
-		return exitErrorf(exitNotApplied, "%s failed; import this command's output to retry; first error: %w",
+		return exitErrorf(exitNotApplied,
+			"%s failed; correct any that are invalid or too large, then import this command's output; first error: %w",
 			plural(progress.failed, "line", "lines"), progress.firstErr)
 	case !complete:
 		return fmt.Errorf("the file is incomplete: its last line is not %s; the keys it contains were imported",

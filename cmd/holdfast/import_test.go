@@ -113,7 +113,7 @@ func TestImportRetriesOnlyFailedKeys(t *testing.T) {
 		if code != exitNotApplied {
 			t.Errorf("got exit code %d, want %d: %s", code, exitNotApplied, errOut)
 		}
-		for _, want := range []string{"1001 keys imported", "6 lines failed"} {
+		for _, want := range []string{"1001 keys imported", "6 lines failed; correct any that are invalid"} {
 			if !strings.Contains(errOut, want) {
 				t.Errorf("got %q, want %q in it", errOut, want)
 			}
