@@ -16,8 +16,10 @@ func (p *plan) obstacles() (out []string) {
 			text = "is short of disk space, and no other node can take more of its replicas now"
 		case !p.mayLead[n]:
 			text = "gets nothing now: it is not live, or a copy to it is stuck or has failed"
+		case slices.Contains(p.lastResorts, n):
+			text = "gets only replicas that no other node can take: it is or was slow"
 		case slices.Contains(p.avoided, n):
-			text = "gets only repairs now: it is slow, or a move to it was cancelled"
+			text = "gets only repairs now: it is or was slow, or a move to it was cancelled"
 		case p.replicaCount[n] >= p.quota[n]:
 			continue // the node gets its full share
 		case p.space[n].IsUnreliable:

@@ -6,10 +6,18 @@ import (
 
 // addMissing adds replicas to partitions that have too few. If a partition is under-replicated and no other node can
 // take its replica, addMissing falls back on the nodes that PlanOptions.ShouldAvoid selects, and then on failure
-// domains (zones or machines) that already hold their limit of the partition's replicas.
+// domains (zones or machines) that already hold their limit of the partition's replicas. A replica that merely has to
+// leave its node falls back only on the nodes that PlanOptions.IsLastResort selects.
 func (p *plan) addMissing() {
 	p.excludeAvoided()
 	p.addWhere(func(ID) bool { return true }, p.addOne)
+
+	if len(p.lastResorts) > 0 {
+		for _, n := range p.lastResorts {
+			p.accepts[n] = true
+		}
+		p.addWhere(func(ID) bool { return true }, p.addOne)
+	}
 
 	p.includeAvoided()
 	p.addWhere(p.isUnderReplicated, p.addOne)

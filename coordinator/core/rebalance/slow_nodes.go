@@ -12,6 +12,9 @@ const (
 	// provenQuickAfter is how long a live node must hold replicas and go unreported before it counts as quick. By
 	// default, the other nodes take half as long to find a slow one.
 	provenQuickAfter = 20 * time.Second
+	// fillingTime is how long after a finished move a slow node may receive the next one. At the lowest throttle, moves
+	// are 64 s apart.
+	fillingTime = 90 * time.Second
 	// probation is how long it is remembered that a node was slow.
 	probation = 10 * time.Minute
 )
@@ -28,6 +31,8 @@ type slowRecord struct {
 	isOutOfSync bool // the node has a learner that no move is adding
 	phase       slowPhase
 
+	inSync     int64         // the number of the node's in-sync replicas
+	fillsUntil time.Duration // fillingTime after a move last raised inSync
 	doubtedAt  time.Duration // when the node was last reported, not live, or without replicas
 	ordinaryAt time.Duration // when the node last did not stand out
 	slowAt     time.Duration // when isSlow was last true
@@ -55,7 +60,10 @@ func (s *slowNodes) observe(now time.Duration, m *partition.Map, health NodeHeal
 		r := (*s)[n.ID]
 		if r.incarnation != incarnationOf(n) {
 			r = slowRecord{incarnation: incarnationOf(n), doubtedAt: now, ordinaryAt: now}
+		} else if inSync[n.ID] > r.inSync && !r.isOutOfSync {
+			r.fillsUntil = now + fillingTime
 		}
+		r.inSync = inSync[n.ID]
 
 		// Primaries measure only the nodes of their replicas, so a node without any says nothing about its zone.
 		isReported := len(health[n.ID].ReportedSlowBy) > 0

@@ -260,7 +260,8 @@ func TestWhenDrainUsesSlowNode(t *testing.T) {
 		getsCopies bool
 	}{
 		"no other node can take the replicas": {func(*testCluster) {}, true},
-		"its disk is slow":                    {func(w *testCluster) { w.reportSlow(3, 1, 2, 3) }, false},
+		"another node can take them":          {func(w *testCluster) { w.join(4) }, false},
+		"its disk is slow":                    {func(w *testCluster) { w.reportSlow(3, 1, 2, 3) }, true},
 		"it is out of sync":                   {func(w *testCluster) { w.keepOutOfSync(3) }, false},
 		"an operator cancelled a move to it":  {func(w *testCluster) { w.r.Avoid(w.now, nodeID(3)) }, false},
 	} {
@@ -285,11 +286,34 @@ func TestWhenDrainUsesSlowNode(t *testing.T) {
 	}
 }
 
+// With two replicas, a slow node stays in sync. Under steady writes its primaries would not add another replica on it,
+// so a drain that relied on that node would never finish.
+func TestDrainPassesOverSlowNode(t *testing.T) {
+	t.Parallel()
+	w := newQuickCluster(t, 6, 2)
+	w.reportSlow(6, 1, 2, 4, 5)
+	w.run(10 * time.Second)
+	had := w.replicaCount(nodeID(6))
+
+	w.drain(3)
+	w.run(time.Minute)
+
+	if got := w.replicaCount(nodeID(6)); got != had {
+		t.Errorf("got %d replicas on the slow node, want %d as before", got, had)
+	}
+	if got := w.replicaCount(nodeID(3)); got != 0 {
+		t.Errorf("got %d replicas on the drained node, want none", got)
+	}
+}
+
 // Over a thin link, the copies to a new node are what makes the others report it.
 func TestJoinContinuesWhileOthersReportTheNode(t *testing.T) {
 	t.Parallel()
 	w := newQuickCluster(t, 5, 3)
 	w.join(6)
+	for len(w.m.Map().Moves) == 0 {
+		w.run(time.Nanosecond) // one tick
+	}
 	w.reportSlow(6, 1, 2, 4, 5)
 	w.run(time.Minute)
 
