@@ -375,3 +375,81 @@ func TestIncompleteSnapshotBlocksNoElection(t *testing.T) {
 		waitForLeader(t, g.Group, time.Minute, others(g.Group, leader))
 	})
 }
+
+// observedLog calls a function for each entry that it has stored, before Raft sends that entry to anyone.
+type observedLog struct {
+	raft.LogStore
+	onStored func(*raft.Log)
+}
+
+func (l observedLog) StoreLogs(logs []*raft.Log) error {
+	err := l.LogStore.StoreLogs(logs)
+	for _, entry := range logs {
+		l.onStored(entry)
+	}
+	return err
+}
+
+// Two leaders in a row fail during an addition, which is a known bug of the guarantees page. The first leader returns
+// as the only member that counts the newcomer as a voter. It needs the newcomer's vote, but has a shorter log. The
+// other voter has the shortest log of all, and the newcomer is no candidate, so all wait for the second leader.
+func TestInterruptedPromotionWaitsForLastLeader(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := &growingGroup{Group: coordinatortest.New(t, 3), t: t}
+		initial := g.Config("c1").InitialCluster
+		var first, second atomic.Value // the IDs of the two leaders
+		g.Configure = func(c *coordinator.Config) {
+			c.InitialCluster = initial
+			onStored := func(entry *raft.Log) {
+				isPromotion := entry.Type == raft.LogConfiguration && countVoters(entry) == 4
+				if isPromotion && first.CompareAndSwap(nil, c.ID) {
+					isolate(g.Group, c.ID)
+				}
+
+				// The first entry of the next leader reaches only the newcomer.
+				if entry.Type == raft.LogNoop && first.Load() != nil && second.CompareAndSwap(nil, c.ID) {
+					for id := range initial {
+						g.Network.CutBoth(c.ID, id)
+					}
+				}
+			}
+			c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
+				s.Log = observedLog{LogStore: s.Log, onStored: onStored}
+				return s
+			}
+		}
+		g.Start()
+		waitSameCluster(t, g.Group)
+
+		g.startNew("c4")
+		sendCommand(t, g.Leader(), "", "/v1/coordinators/c4/add?timeout=4s", bodyOf("add", "c4"))
+		coordinatortest.Eventually(t, "the second leader", func() bool { return second.Load() != nil })
+		<-time.After(time.Second)
+
+		absent := second.Load().(string)
+		isolate(g.Group, absent)
+		for _, id := range others(g.Group, absent) {
+			g.Network.Heal(first.Load().(string), id)
+		}
+		<-time.After(time.Minute)
+		for _, id := range others(g.Group, absent) {
+			if g.Coordinator(id).Leading() {
+				t.Fatalf("%s leads, so the known bug no longer exists", id)
+			}
+		}
+
+		g.Heal()
+		waitForLeader(t, g.Group, time.Minute, g.IDs)
+		g.mustCommit()
+	})
+}
+
+func countVoters(configuration *raft.Log) (voters int) {
+	for _, server := range raft.DecodeConfiguration(configuration.Data).Servers {
+		if server.Suffrage == raft.Voter {
+			voters++
+		}
+	}
+	return voters
+}
