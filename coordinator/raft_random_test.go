@@ -253,13 +253,15 @@ func (c *memberChange) send(at *coordinator.Coordinator) bool {
 	}
 	defer response.Body.Close()
 
-	// An earlier attempt with an unknown outcome may have made the change.
+	// An earlier attempt with an unknown outcome may have made the change. That change is committed only if the leader
+	// could record the rejection after it: see TestInterruptedPromotionWaitsForLastLeader.
 	var p problem
 	_ = json.NewDecoder(response.Body).Decode(&p)
 	c.lastError = p.Detail
 	wasAdded := c.action == "add" && strings.Contains(p.Detail, "is a member already")
 	wasRemoved := c.action == "remove" && strings.Contains(p.Detail, "is not a member")
-	return response.StatusCode == http.StatusOK || wasAdded || wasRemoved
+	isRecorded := response.StatusCode == http.StatusConflict
+	return response.StatusCode == http.StatusOK || (isRecorded && (wasAdded || wasRemoved))
 }
 
 func (s *raftSchedule) running() (all []*coordinator.Coordinator) {
