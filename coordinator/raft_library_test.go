@@ -453,3 +453,25 @@ func countVoters(configuration *raft.Log) (voters int) {
 	}
 	return voters
 }
+
+// A leader stops at the moment at which it commits. Raft never replies to a command that is committed but not applied
+// at its shutdown, and synctest would report the goroutine that waits for that reply.
+func TestStoppingLeaderLeavesNoCommandWaiting(t *testing.T) {
+	t.Parallel()
+	for range 20 { // the order of simultaneous events is random, and only about one in a hundred is harmful
+		synctest.Test(t, func(t *testing.T) {
+			g, _ := startWithLogDisks(t)
+			leader := g.Leader()
+			for _, id := range others(g, leader.ID()) {
+				g.Network.Delay(id, leader.ID(), 100*time.Millisecond) // a stopping leader waits that long for replies
+			}
+
+			var writer sync.WaitGroup
+			writer.Go(func() { _ = commitWithin(time.Second, leader, setThrottle(1<<20)) })
+			synctest.Wait()
+			crash(leader)
+			writer.Wait()
+			<-time.After(time.Second)
+		})
+	}
+}
