@@ -61,7 +61,8 @@ func (m *fakeCluster) handle(name string, w http.ResponseWriter, r *http.Request
 	case "/v1/nodes":
 		var nodes []string
 		for id, url := range m.urls {
-			nodes = append(nodes, fmt.Sprintf(`{"id":%q,"store_id":"%016x","membership":"active","http_addr":%q}`,
+			// A later release may add values and fields, which must not stop direct routing.
+			nodes = append(nodes, fmt.Sprintf(`{"id":%q,"store_id":"%016x","membership":"new","new":1,"http_addr":%q}`,
 				id, m.store, strings.TrimPrefix(url, "http://")))
 		}
 		fmt.Fprintf(w, `{"version":%d,"nodes":[%s]}`, m.version, strings.Join(nodes, ","))
