@@ -4,6 +4,8 @@ updates:
   - package-ecosystem: gomod
     # scripts/compare imports the product, so the two must be updated in one pull request.
     directories: [/, /scripts/compare]
+    allow:
+      - dependency-type: all
     schedule:
       interval: monthly
     cooldown:
@@ -22,6 +24,8 @@ updates:
 
   - package-ecosystem: gomod
     directories: [/.ci, /.ci/*, /scripts/dist, /scripts/installtest, /scripts/processtest/testdata/goclient]
+    allow:
+      - dependency-type: all # go.mod lists tools as indirect
     schedule:
       interval: quarterly
     groups:

@@ -144,28 +144,28 @@ func (s *surface) addType(o *types.TypeName) {
 	}
 
 	if fields, ok := named.Underlying().(*types.Struct); ok {
-		s.add("type %s struct", o.Name())
-		isPlain := fields.NumFields() > 0
-		for f := range fields.Fields() {
-			switch {
-			case !s.isPromised(f):
-				isPlain = false
-			case f.Embedded():
-				s.add("type %s struct, embedded %s", o.Name(), s.describe(f.Type()))
-			default:
-				s.add("type %s struct, %s %s", o.Name(), f.Name(), s.describe(f.Type()))
+		s.add("type %s%s struct", o.Name(), s.typeParameters(named.TypeParams()))
+		promised := slices.DeleteFunc(slices.Collect(fields.Fields()), func(f *types.Var) bool { return !s.isPromised(f) })
+		for _, f := range promised {
+			name := f.Name()
+			if f.Embedded() {
+				name = "embedded"
 			}
+			s.add("type %s struct, %s %s", o.Name(), name, s.describe(f.Type()))
 		}
-		if isPlain && types.Comparable(named) {
+		if len(promised) > 0 && types.Comparable(named) {
 			s.add("type %s struct, comparable", o.Name())
 		}
 	} else {
-		s.add("type %s %s", o.Name(), s.describe(named.Underlying()))
+		s.add("type %s%s %s", o.Name(), s.typeParameters(named.TypeParams()), s.describe(named.Underlying()))
 	}
 
-	for m := range named.Methods() {
-		if s.isPromised(m) {
-			s.add("method (%s) %s%s", s.describe(m.Signature().Recv().Type()), m.Name(), s.signature(m.Signature()))
+	// The method sets include promoted methods. A method of the value belongs to both.
+	for _, receiver := range []types.Type{named, types.NewPointer(named)} {
+		for m := range types.NewMethodSet(receiver).Methods() {
+			if s.isPromised(m.Obj()) {
+				s.add("method (%s) %s%s", s.describe(receiver), m.Obj().Name(), s.signature(m.Type().(*types.Signature)))
+			}
 		}
 	}
 }
@@ -214,12 +214,20 @@ func (s *surface) signature(t *types.Signature) string {
 		}
 		return s.describe(v.Type())
 	}
-	text := "(" + join(slices.Collect(t.Params().Variables()), variable) + ")"
+	text := s.typeParameters(t.TypeParams()) + "(" + join(slices.Collect(t.Params().Variables()), variable) + ")"
 	results := join(slices.Collect(t.Results().Variables()), variable)
 	if t.Results().Len() > 1 {
 		results = "(" + results + ")"
 	}
 	return strings.TrimSpace(text + " " + results)
+}
+
+func (s *surface) typeParameters(list *types.TypeParamList) string {
+	if list.Len() == 0 {
+		return ""
+	}
+	constraint := func(p *types.TypeParam) string { return s.describe(p.Constraint()) }
+	return "[" + join(slices.Collect(list.TypeParams()), constraint) + "]"
 }
 
 func join[T any](items []T, describe func(T) string) string {

@@ -21,10 +21,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [run, test, lint, lint-workflows]
+        target: [run, test, lint, lint-workflows, compatibility]
     steps:
       - uses: actions/checkout@v5
         with:
+          fetch-depth: 0 # make compatibility compares with the latest release
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:

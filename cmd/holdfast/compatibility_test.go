@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -128,6 +129,9 @@ var syntaxes = strings.NewReplacer("*", "", "[]", "list of ", "map[string]string
 func propertiesOf(v *kong.Value) (properties []string) {
 	for syntax := range strings.SplitSeq(cmp.Or(v.Enum, syntaxes.Replace(v.Target.Type().String())), ",") {
 		properties = append(properties, "takes "+syntax)
+	}
+	if kind := v.Target.Kind(); v.HasDefault && slices.Contains([]reflect.Kind{reflect.String, reflect.Slice, reflect.Bool}, kind) {
+		properties = append(properties, "defaults to "+v.Default) // the defaults of limits, rates and timeouts may change
 	}
 	if v.Flag != nil && v.Flag.Short != 0 {
 		properties = append(properties, "short -"+string(v.Flag.Short))

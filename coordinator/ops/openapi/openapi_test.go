@@ -77,7 +77,7 @@ func documentedProblems(t *testing.T) map[string]bool {
 // codes returns the values that a schema allows for the code of a problem.
 func codes(schema *openapi3.Schema) (out []string) {
 	if code := schema.Properties["code"]; code != nil {
-		for _, value := range append(code.Value.Enum, code.Value.Const) {
+		for _, value := range code.Value.Enum {
 			if text, ok := value.(string); ok {
 				out = append(out, text)
 			}
