@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	previousRelease        = "0.5.0"
+	previousRelease        = "0.6.0"
 	previousImage          = "holdfast:" + previousRelease
 	previousClusterVersion = "4"
 	currentClusterVersion  = "4"
