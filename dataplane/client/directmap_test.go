@@ -270,7 +270,8 @@ func TestWaitWithoutDeadlineKeepsRoutingDirectly(t *testing.T) {
 
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Minute, cancel)
-		if _, err := c.Wait(ctx, "k", `"1-1"`); ctx.Err() == nil {
+		_, err := c.Wait(ctx, "k", `"1-1"`)
+		if ctx.Err() == nil {
 			t.Errorf("got %v, want that the wait continues", err)
 		}
 	})
