@@ -44,6 +44,7 @@ func (d *Discovery) errForeignCallers(list []protocol.ForeignNode) error {
 // recreateSteps describes how to recover a cluster whose coordinators are lost.
 func recreateSteps(clusterID string) string {
 	return fmt.Sprintf("start all coordinators with empty directories and --cluster-id %s, "+
+		"and with the original --partitions, --application and --ephemeral; "+
 		"run holdfast coordinators bootstrap for one of them, then run holdfast recover map", cmp.Or(clusterID, "ID"))
 }
 
