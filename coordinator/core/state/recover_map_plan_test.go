@@ -114,6 +114,11 @@ func TestAbandonedNodeDoesNotFreezeMap(t *testing.T) {
 		if h.m.FrozenMap().Since != 0 {
 			t.Error("the abandoned node froze the map")
 		}
+
+		// The node had no replica, so no report named it. It returns once its operator follows the error's advice.
+		empty := node(4)
+		empty.Store++
+		h.mustApply(RegisterNode{Node: empty})
 	})
 
 	t.Run("accepted after the recovery", func(t *testing.T) {
