@@ -106,7 +106,7 @@ func (p *process) isRemoved() bool {
 	return leader != nil && slices.Contains(leader.machine.RemovedStores(), self)
 }
 
-// rejoinWithEmptyDisk plays the operator for a removed node, by restarting it with an empty disk.
+// rejoinWithEmptyDisk plays the operator for a removed or abandoned node, by restarting it with an empty disk.
 func (p *process) rejoinWithEmptyDisk() {
 	n := p.n
 	p.later(time.Second, func() {

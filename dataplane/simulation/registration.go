@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -67,7 +68,12 @@ func (c *coordinator) handleRegistration(p *process, r state.RegisterNode) {
 	case liveness.ClaimGranted:
 		r.SilentIncarnation = silent
 		r.LiveNodes = c.detector.Live(c.now(), c.machine.Map())
-		c.propose(r, ignoreResult)
+		c.propose(r, func(result *state.Result) {
+			// A recovery does not wait for a node that neither the old map nor a report names.
+			if result != nil && errors.Is(result.Err, state.ErrStoreAbandoned) && p.n.process == p {
+				p.rejoinWithEmptyDisk()
+			}
+		})
 	}
 }
 
