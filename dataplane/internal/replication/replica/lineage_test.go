@@ -74,6 +74,35 @@ func TestSecondUnsafeRecoveryMayChooseObsoleteCopy(t *testing.T) { // lineages
 	}
 }
 
+// A learner has discarded its copy, and its disk has not yet synced that. If an operator now recovers the partition
+// from this node, the new lineage must begin empty, although the disk still has the old entries.
+func TestUnsafeRecoveryDoesNotReviveDiscardedCopy(t *testing.T) { // lineages
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	c.acceptChanges = false
+
+	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n3" }
+	c.recoverUnsafely("n2", 8)
+	c.advance(2 * time.Second)
+
+	n3 := c.nodes["n3"]
+	n3.stalled = true
+	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n3" && e.Message.Kind == Append }
+	c.advance(5 * time.Second)
+	if s := c.status("n3"); s.Last != 0 || len(n3.pending) == 0 {
+		t.Fatalf("got n3 %+v, want that it has discarded its copy without a sync", s)
+	}
+
+	c.recoverUnsafely("n3", 9)
+	n3.stalled = false
+	c.advance(2 * time.Second)
+	if s := c.status("n3"); s.Lineage != 9 || s.Last != 1 {
+		t.Errorf("got n3 %+v, want lineage 9 with only the new primary's no-op", s)
+	}
+}
+
 // The map gets a new lineage while a snapshot of the old one is installed.
 func TestSnapshotOfOldLineageLeavesCopyObsolete(t *testing.T) { // K1, lineage
 	t.Parallel()
