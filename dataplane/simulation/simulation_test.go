@@ -175,6 +175,7 @@ func TestKnownSeeds(t *testing.T) {
 		{"a late message reset logged time after a snapshot", 1798444004680479528},
 		{"a handover blocked the repair of a partition that rejected writes", 1798948958867636589},
 		{"a recovery missed a node without replicas, which then stayed out", 1799096840494795037},
+		{"an unsafe recovery chose a copy whose deletion was not yet synced", 1799099357008655534},
 	} {
 		t.Run(known.name, func(t *testing.T) {
 			t.Parallel()

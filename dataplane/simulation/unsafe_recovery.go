@@ -42,7 +42,7 @@ func (t *groundTruth) findLongestLog(c *partition.Configuration) (best *node) {
 	for _, n := range t.w.nodes {
 		stored := &n.disk.copies[c.ID]
 		r, isLearner := partition.FindReplica(c.Learners, n.id)
-		holdsCopy := isLearner && n.disk.store == r.Store && stored.exists
+		holdsCopy := isLearner && n.disk.store == r.Store && stored.exists && !n.disk.isDropping(c.ID)
 		if !n.up || !holdsCopy {
 			continue
 		}
