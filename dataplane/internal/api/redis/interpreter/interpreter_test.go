@@ -44,6 +44,15 @@ func TestScriptsReplyAsInRedis(t *testing.T) {
 	}
 }
 
+// Redis confuses these two constants within a function, which docs/use/redis-scripts.md lists as a difference.
+func TestZeroAndNegativeZeroStayDistinct(t *testing.T) {
+	t.Parallel()
+	got := eval(t, newEchoing(), `local a, b = -0, 0 / 7 return tostring(a) .. ' ' .. tostring(b)`)
+	if want := `"-0 0"`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 func TestScriptsLeaveNoState(t *testing.T) {
 	t.Parallel()
 	in := newEchoing()
