@@ -91,12 +91,18 @@ func joinWithPolicy(t *testing.T, g *coordinatortest.Group, n int, incarnation u
 	return joined
 }
 
-// startAccessGroup starts three coordinators with authorization.
-func startAccessGroup(t *testing.T) *coordinatortest.Group {
+// newAccessGroup returns three coordinators with authorization, which are not started yet.
+func newAccessGroup(t *testing.T) *coordinatortest.Group {
 	t.Helper()
 	g := coordinatortest.New(t, 3)
 	g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
 	g.Configure = func(c *coordinator.Config) { c.Authorization.Enabled = true }
+	return g
+}
+
+func startAccessGroup(t *testing.T) *coordinatortest.Group {
+	t.Helper()
+	g := newAccessGroup(t)
 	g.Start()
 	return g
 }
@@ -164,7 +170,10 @@ func changePolicy(t *testing.T, c *coordinator.Coordinator, path, body string) (
 func TestRBACPolicyChangeWaitsForNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		g := startAccessGroup(t)
+		// All three nodes must receive replicas, because a change is rejected if the only node with replicas has left.
+		g := newAccessGroup(t)
+		g.Settings.ExpectNodes = 3
+		g.Start()
 		for _, id := range g.IDs {
 			coordinatortest.Eventually(t, id+" to have the cluster", func() bool { return g.Coordinator(id).Map().ClusterID != "" })
 		}
