@@ -79,6 +79,13 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	p.do(chromedp.KeyEvent(kb.Escape))
 	p.waitFor("document.activeElement.innerText === 'Throttle'")
 
+	// The browser reports a closed dialog only with its next frame, by when the user may have opened another one.
+	p.click("main button", "Throttle")
+	p.waitForText("dialog[open] .command", "holdfast moves throttle")
+	evaluate[bool](p, `document.querySelector('dialog').close(), `+element("main button", "Pause")+`.click(), true`)
+	p.waitForText("dialog[open] .command", "holdfast moves pause")
+	p.click("dialog button[value=no]", "")
+
 	done(p, "Throttle", "holdfast moves throttle 512KiB", "0.5")
 	done(p, "Pause", "holdfast moves pause")
 	done(p, "Drain", "holdfast drain n4")

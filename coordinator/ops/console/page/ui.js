@@ -161,10 +161,12 @@ function Confirm({ title, field, effects, command, action, danger, onDone, onClo
 }
 
 // useConfirm returns a function that asks a question with the props of Confirm, and the dialog. A slow command whose
-// dialog the user has closed does not close the next one.
+// dialog the user has closed does not close the next one. Each question has a dialog element of its own, because the
+// browser may report that Escape has closed one only after the next question was asked.
 export function useConfirm(onDone) {
   const [question, ask] = useState(null);
-  return [ask, question && html`<${Confirm} ...${question} onDone=${(value, id) => onDone(question, value, id)}
+  return [ask, question && html`<${Confirm} ...${question} key=${question}
+    onDone=${(value, id) => onDone(question, value, id)}
     onClose=${() => ask((open) => (open === question ? null : open))} />`];
 }
 
