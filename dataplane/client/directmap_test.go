@@ -180,22 +180,79 @@ func TestDirectRoutingLeavesOldCluster(t *testing.T) {
 	}
 }
 
-// A client in use renews its map before that expires, and an idle one waits for the next, so no request takes the way
-// through a configured server.
+// A client in use renews its map before that expires, so no request takes the way through a configured server.
 func TestClientKeepsRoutingDirectly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, c := newMovingName(t)
-		for _, pause := range []time.Duration{time.Second, time.Minute} {
-			for range 100 {
-				if _, err := c.Put(t.Context(), "k", []byte("v")); err != nil {
-					t.Fatal(err)
-				}
-				pass(pause)
+		for range 100 {
+			if _, err := c.Put(t.Context(), "k", []byte("v")); err != nil {
+				t.Fatal(err)
 			}
-			if got := n.old.keyRequests["n2"].Load(); got != 0 {
-				t.Errorf("with pauses of %v, %d writes went to the configured server, want none", pause, got)
+			pass(time.Second)
+		}
+		if got := n.old.keyRequests["n2"].Load(); got != 0 {
+			t.Errorf("%d writes went to the configured server, want none", got)
+		}
+	})
+}
+
+// Fetching the map takes two round trips, which a distant client would add to each request after a pause.
+func TestIdleClientDoesNotWaitForMapOfNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const roundTrip = 100 * time.Millisecond
+		m := newFakeCluster(t, "n1", "n2")
+		m.urls["distant"], _ = serve(t, func(w http.ResponseWriter, r *http.Request) {
+			pass(roundTrip)
+			m.handle("n2", w, r)
+		})
+		c := m.client(t, "distant")
+		put := func() client.ResponseInfo {
+			t.Helper()
+			w, err := c.Put(t.Context(), "k", []byte("v"))
+			if err != nil {
+				t.Fatal(err)
 			}
+			return w.Info
+		}
+		put()
+
+		pass(time.Minute)
+		if took := put().Duration; took > roundTrip {
+			t.Errorf("the write after a pause took %v, want one round trip of %v", took, roundTrip)
+		}
+
+		pass(time.Second)
+		if at := put().Node; at != "n1" {
+			t.Errorf("the next write went to %s, want the primary n1", at)
+		}
+	})
+}
+
+// newClientOfCoordinator returns a client whose only configured server is a coordinator that relays no requests.
+func newClientOfCoordinator(t *testing.T, m *fakeCluster) *client.Client {
+	t.Helper()
+	m.urls["c1"], _ = serveIntermediary(t, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Holdfast-Coordinator", "c1")
+		if strings.HasPrefix(r.URL.Path, "/v1/kv/") {
+			problem(http.StatusUnauthorized, "token-required")(w, r)
+			return
+		}
+		m.handle("c1", w, r)
+	})
+	return m.client(t, "c1")
+}
+
+func TestIdleClientWaitsForMapOfCoordinator(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newClientOfCoordinator(t, newFakeCluster(t, "n1", "n2"))
+		for i := range 3 {
+			if _, err := c.Put(t.Context(), "k", []byte("v")); err != nil {
+				t.Fatalf("write %d: %v", i, err)
+			}
+			pass(time.Minute)
 		}
 	})
 }
@@ -253,15 +310,7 @@ func TestWaitWithoutDeadlineKeepsRoutingDirectly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newFakeCluster(t, "n1", "n2")
 		m.holdsPolls = true
-		coordinator, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-			if strings.HasPrefix(r.URL.Path, "/v1/kv/") {
-				problem(http.StatusUnauthorized, "token-required")(w, r)
-				return
-			}
-			m.handle("c1", w, r)
-		})
-		m.urls["c1"] = coordinator
-		c := m.client(t, "c1")
+		c := newClientOfCoordinator(t, m)
 
 		if _, err := c.Get(t.Context(), "k"); err != nil {
 			t.Fatal(err)
@@ -291,6 +340,29 @@ func TestDirectWaitStaysWithItsNode(t *testing.T) {
 		}
 		if got := m.counts(); got != "0 5 0" {
 			t.Errorf("polls by node %s, want 0 5 0", got)
+		}
+	})
+}
+
+// The map expires during the first poll, which is no reason to move to a configured server.
+func TestDirectWaitOutlastsItsMap(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newFakeCluster(t, "n1", "n2", "n3")
+		m.holdsPolls = true
+		c := m.client(t, "n3")
+		if _, err := c.Get(t.Context(), "k"); err != nil {
+			t.Fatal(err)
+		}
+		pass(12 * time.Second)
+
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Minute, cancel)
+		if _, err := c.Wait(ctx, "k", `"1-1"`); err == nil {
+			t.Fatal("the wait has ended without a change")
+		}
+		if got := m.keyRequests["n3"].Load(); got != 0 {
+			t.Errorf("%d polls went to the configured server, want none", got)
 		}
 	})
 }

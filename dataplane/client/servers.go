@@ -116,7 +116,7 @@ func (c *Client) chooseServers(ctx context.Context, op *operation) (servers []st
 		return servers, ""
 	}
 
-	target = c.router.chooseServer(ctx, op.key, op.write)
+	target = c.router.chooseServer(ctx, op)
 	if target == "" || c.servers.isAvoided(target) {
 		return servers, ""
 	}
