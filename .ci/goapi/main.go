@@ -120,13 +120,16 @@ func (s *surface) addName(o types.Object) {
 
 	switch o := o.(type) {
 	case *types.Const:
-		// Plain numbers and durations are limits and defaults, whose values may change.
-		named, ok := o.Type().(*types.Named)
+		// Durations are timeouts and defaults, whose values may change.
+		named, isNamed := o.Type().(*types.Named)
 		value := ""
-		if isEnum := ok && named.Obj().Pkg() == o.Pkg(); isEnum || o.Val().Kind() == constant.String {
+		if isEnum := isNamed && named.Obj().Pkg() == o.Pkg(); isEnum || o.Val().Kind() == constant.String {
 			value = " = " + o.Val().ExactString()
 		}
 		s.add("const %s %s%s", o.Name(), s.describe(o.Type()), value)
+		if !isNamed && o.Val().Kind() == constant.Int { // callers rely on a limit, and a Storage is built for it
+			s.add("const %s = %s", o.Name(), o.Val())
+		}
 	case *types.Var:
 		s.add("var %s %s", o.Name(), s.describe(o.Type()))
 	case *types.Func:
@@ -197,6 +200,9 @@ func (s *surface) describe(t types.Type) string {
 		return "map[" + s.describe(t.Key()) + "]" + s.describe(t.Elem())
 	case *types.Signature:
 		return "func" + s.signature(t)
+	case *types.Struct:
+		field := func(f *types.Var) string { return f.Name() + " " + s.describe(f.Type()) }
+		return "struct{" + join(slices.Collect(t.Fields()), field) + "}"
 	case *types.Interface: // all methods share a line, so that a new one changes the line
 		method := func(m *types.Func) string { return m.Name() + s.signature(m.Signature()) }
 		return "interface { " + join(slices.Collect(t.Methods()), method) + " }"
