@@ -127,7 +127,11 @@ var syntaxes = strings.NewReplacer("*", "", "[]", "list of ", "map[string]string
 
 // propertiesOf returns what a script may rely on when it passes a flag or an argument.
 func propertiesOf(v *kong.Value) (properties []string) {
-	for syntax := range strings.SplitSeq(cmp.Or(v.Enum, syntaxes.Replace(v.Target.Type().String())), ",") {
+	accepted := cmp.Or(v.Enum, syntaxes.Replace(v.Target.Type().String()))
+	if v.IsBool() && v.Default == "true" {
+		accepted = "negatable bool" // scripts that omit a plain bool rely on false
+	}
+	for syntax := range strings.SplitSeq(accepted, ",") {
 		properties = append(properties, "takes "+syntax)
 	}
 	if kind := v.Target.Kind(); v.HasDefault && slices.Contains([]reflect.Kind{reflect.String, reflect.Slice, reflect.Bool}, kind) {
