@@ -95,6 +95,34 @@ func TestDifferencesExist(t *testing.T) {
 	}
 }
 
+// With a past time, one MSETEX sets a key and deletes it again. Only the WATCH of a missing key may overlook that.
+func TestWatchOfKeyThatExpiresWhenSet(t *testing.T) {
+	t.Parallel()
+	plainOnly(t)
+	valkey := dialCompared(t, startValkey(t))
+	node := dialCompared(t, startComparedNode(t))
+
+	isAborted := func(conn comparedConn, key string) bool {
+		conn.ask("SET", "existing", "v")
+		conn.ask("WATCH", key)
+		conn.ask("MSETEX", "1", key, "v", "PXAT", "1")
+		conn.ask("MGET", key)
+		conn.ask("MULTI")
+		conn.ask("SET", key, "v")
+		return conn.ask("EXEC").IsNull
+	}
+
+	if !isAborted(node, "existing") {
+		t.Error("EXEC has run, although MSETEX had deleted the watched key")
+	}
+	if isAborted(node, "missing") {
+		t.Error("EXEC was aborted, although the watched key had stayed missing")
+	}
+	if !isAborted(valkey, "missing") {
+		t.Error("Valkey has run EXEC too, so the random commands need not avoid this case")
+	}
+}
+
 // replyPair has the replies of Holdfast and Valkey to a step.
 type replyPair struct {
 	step
