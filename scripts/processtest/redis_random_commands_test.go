@@ -133,6 +133,7 @@ func (g *randomCommands) transaction() (steps []step) {
 			watch = append(watch, keysOf(s.command)...)
 			if s.command[0] == "MSETEX" { // with a past time, so does this one
 				watch = []string{"WATCH", "untouched"}
+				break
 			}
 		}
 		steps = append([]step{plain(watch...)}, between...)
