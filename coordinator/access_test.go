@@ -91,18 +91,19 @@ func joinWithPolicy(t *testing.T, g *coordinatortest.Group, n int, incarnation u
 	return joined
 }
 
-// newAccessGroup returns three coordinators with authorization, which are not started yet.
-func newAccessGroup(t *testing.T) *coordinatortest.Group {
-	t.Helper()
-	g := coordinatortest.New(t, 3)
-	g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
-	g.Configure = func(c *coordinator.Config) { c.Authorization.Enabled = true }
-	return g
-}
-
+// startAccessGroup starts three coordinators with authorization.
 func startAccessGroup(t *testing.T) *coordinatortest.Group {
 	t.Helper()
-	g := newAccessGroup(t)
+	return startAccessGroupExpecting(t, 1)
+}
+
+// startAccessGroupExpecting is startAccessGroup for tests in which nodes leave. The first placement waits for all nodes,
+// because it would otherwise race with their registrations, and a change of the policy depends on who has replicas.
+func startAccessGroupExpecting(t *testing.T, nodes int) *coordinatortest.Group {
+	t.Helper()
+	g := coordinatortest.New(t, 3)
+	g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1, ExpectNodes: nodes}
+	g.Configure = func(c *coordinator.Config) { c.Authorization.Enabled = true }
 	g.Start()
 	return g
 }
@@ -170,10 +171,7 @@ func changePolicy(t *testing.T, c *coordinator.Coordinator, path, body string) (
 func TestRBACPolicyChangeWaitsForNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		// All three nodes must receive replicas, because a change is rejected if the only node with replicas has left.
-		g := newAccessGroup(t)
-		g.Settings.ExpectNodes = 3
-		g.Start()
+		g := startAccessGroupExpecting(t, 3)
 		for _, id := range g.IDs {
 			coordinatortest.Eventually(t, id+" to have the cluster", func() bool { return g.Coordinator(id).Map().ClusterID != "" })
 		}
@@ -561,7 +559,7 @@ func TestReadinessReasons(t *testing.T) {
 func TestRBACPolicyChangesNeedHalfOfNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		g := startAccessGroup(t)
+		g := startAccessGroupExpecting(t, 3)
 		stores := make([]policyStore, 3)
 		var nodes []*mapclient.Client
 		for i := range stores {
@@ -587,7 +585,7 @@ func TestRBACPolicyChangesNeedHalfOfNodes(t *testing.T) {
 func TestRevokedNodesCanBeUnrevoked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		g := startAccessGroup(t)
+		g := startAccessGroupExpecting(t, 3)
 		stores := make([]policyStore, 3)
 		var nodes []*mapclient.Client
 		for i := range stores {
