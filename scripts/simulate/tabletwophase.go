@@ -12,8 +12,6 @@ var twoPhaseRules = []rule{
 		"e = entry.NewPrepare(",
 		"lock.Keys = slices.DeleteFunc(lock.Keys, func(k []byte) bool { _, ok, _ := r.newest.version(k); return !ok " +
 			"})\ne = entry.NewPrepare("}}},
-	{"X1 a participant votes before its lock is committed", violation.TornTransaction, []edit{{replicaDir + "transact.go",
-		"ef.ballot.vote, e.Sequence)", "ef.ballot.vote, ef.ballot.newest)"}}},
 	{"X2 a commit record expires", violation.TornTransaction, []edit{{replicaDir + "two_phase.go",
 		"\tif record := r.transactions.find(entry.Decide, step.ID); record != nil",
 		"\tif record := r.transactions.find(entry.Decide, step.ID); record != nil && record.age(r.loggedNow()) < 3*step.Timeout"}}},

@@ -93,6 +93,8 @@ var walkRules = []rule{
 
 // transactionWalkRules has the rules of transactions across partitions that matter only in narrow races.
 var transactionWalkRules = []rule{
+	{"X1 a participant votes before its lock is committed", violation.TornTransaction, []edit{{replicaDir + "transact.go",
+		"ef.ballot.vote, e.Sequence)", "ef.ballot.vote, ef.ballot.newest)"}}},
 	{"X1 a late duplicate of a Prepare locks again", violation.Duplicate, []edit{{replicaDir + "two_phase.go",
 		"lock != nil || applied || forgotten", "lock != nil || (applied && forgotten)"}}},
 	{"X2 a truncation leaves the locks as they are", violation.LeftoverLock | violation.StaleRead, []edit{{replicaDir + "log.go",
