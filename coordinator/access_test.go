@@ -97,8 +97,8 @@ func startAccessGroup(t *testing.T) *coordinatortest.Group {
 	return startAccessGroupExpecting(t, 1)
 }
 
-// startAccessGroupExpecting is startAccessGroup for tests in which nodes leave. The first placement waits for all nodes,
-// because it would otherwise race with their registrations, and a change of the policy depends on who has replicas.
+// startAccessGroupExpecting is like startAccessGroup, but the first placement waits for the given number of nodes.
+// Tests in which nodes leave need this, because a policy change is rejected if the only node with replicas has left.
 func startAccessGroupExpecting(t *testing.T, nodes int) *coordinatortest.Group {
 	t.Helper()
 	g := coordinatortest.New(t, 3)
