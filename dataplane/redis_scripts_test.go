@@ -28,7 +28,7 @@ func TestRedisScriptsLoseNoUpdate(t *testing.T) {
 		c.runRedis(c.dialRedis("n1"), "MSET a 0 b 0 -> +OK")
 		const steps = `
 			EVAL redis.call('set',KEYS[1],redis.call('get',KEYS[1])+1)redis.call('decr',KEYS[2]) 2 a b -> nil
-			EVAL redis.call('incr',KEYS[1])error('x') 2 a b -> -ERR ...
+			EVAL redis.call('incr',KEYS[1])redis.call('decr',KEYS[2])error('x') 2 a b -> -ERR ...
 			EVAL_RO return(redis.call('get',KEYS[1])+redis.call('get',KEYS[2])) 2 a b -> :0`
 		var running sync.WaitGroup
 		for _, id := range []partition.NodeID{"n1", "n2", "n3", "n1", "n2", "n3"} {
@@ -36,6 +36,6 @@ func TestRedisScriptsLoseNoUpdate(t *testing.T) {
 			running.Go(func() { c.runRedis(conn, strings.Repeat(steps, 5)) })
 		}
 		running.Wait()
-		c.runRedis(c.dialRedis("n1"), `MGET a b -> ["30" "-30"]`)
+		c.runRedis(c.dialRedis("n1"), `MGET a b -> ["60" "-60"]`)
 	})
 }

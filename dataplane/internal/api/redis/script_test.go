@@ -41,8 +41,13 @@ func TestHostileScripts(t *testing.T) {
 				c.Send(append([]string{"EVAL", "redis.call('set', KEYS[1], 1) " + line}, strings.Fields("8 {h}1 {h}2 {h}3 {h}4 {h}5 {h}6 {h}7 {h}8")...)...)
 				noError(t, c.Flush())
 				other.run(fmt.Sprint("EVAL return(redis.call('incrby',KEYS[1],", count, ")) 1 n", count, " -> :", count))
-				if got := c.receive(); (got.Code() != "ERR" && got.Code() != "UNSUPPORTED") || !want.MatchString(got.Text) {
+				got := c.receive()
+				if (got.Code() != "ERR" && got.Code() != "UNSUPPORTED") || !want.MatchString(got.Text) {
 					t.Errorf("%s: got %.200s, want an error with %q", line, got, want)
+				}
+
+				if got.Code() == "ERR" { // an error of the script itself keeps the first write
+					c.run("DEL {h}1 -> :1")
 				}
 				c.run("EXISTS {h}1 {h}2 -> :0")
 			}
@@ -50,6 +55,74 @@ func TestHostileScripts(t *testing.T) {
 
 		if count < 50 {
 			t.Errorf("got %d scripts, want 50 or more", count)
+		}
+	})
+}
+
+func TestFailedScriptKeepsItsWrites(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		c := n.dial(StandalonePort)
+		for _, failure := range []struct{ code, reply string }{
+			{"return(redis.error_reply('LOW'))", "-ERR LOW"},
+			{"error{err='LOW'}", "-LOW ..."},
+			{"error('x')", "-ERR user_script:1: x ..."},
+			{"return(1+{})", "-ERR user_script:1: attempt to perform arithmetic ..."},
+			{"redis.call('lpop',KEYS[1])", "-WRONGTYPE ..."},
+			{"return(redis.pcall('lpop',KEYS[1]))", "-WRONGTYPE ..."},
+			{"redis.call('get')", "-ERR Wrong number of args ..."},
+			{"redis.call('multi')", "-ERR This Redis command is not allowed from script..."},
+
+			// The words of a script's own error have no meaning for the node.
+			{`return{err='TRYAGAIN\32later'}`, "-TRYAGAIN later"},
+			{`return{err='UNSUPPORTED\32currency'}`, "-UNSUPPORTED currency"},
+			{`error{err='UNSUPPORTED\32currency'}`, "-UNSUPPORTED currency ..."},
+		} {
+			script := "redis.call('incr',KEYS[1])redis.call('rpush',KEYS[2],'x')" + failure.code
+			eval := "EVAL " + script + " 2 {a}n {a}list -> "
+			evalSHA := "EVALSHA " + interpreter.Digest([]byte(script)) + " 2 {a}n {a}list -> "
+
+			c.run(eval + failure.reply + "\n GET {a}n -> \"1\"")
+			c.pipeline(evalSHA + failure.reply + "\n INCR {a}n -> :3\n" + eval + failure.reply)
+			c.run("MULTI -> +OK\n INCR {a}n -> +QUEUED\n" + eval + "+QUEUED\n INCR {a}n -> +QUEUED\n EXEC -> [:5 -...")
+			c.run(`
+				GET {a}n         -> "7"
+				LLEN {a}list     -> :4
+				DEL {a}n {a}list -> :2`)
+		}
+	})
+}
+
+func TestFailedScriptKeepsEachKindOfWrite(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		const failAfter = "EVAL redis.call(unpack(ARGV))error() 1 k "
+		n.dial(StandalonePort).run(failAfter + `SET k 1 -> -ERR ...
+			GET k -> "1"
+			` + failAfter + `EXPIRE k 9 -> -ERR ...
+			TTL k -> :9
+			` + failAfter + `DEL k -> -ERR ...
+			GET k -> nil`)
+	})
+}
+
+// Redis would have continued these scripts, so their first write alone must not commit.
+func TestUnsupportedScriptWritesNothing(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		for _, failure := range []string{
+			"redis.call('info')",
+			"os.clock()",
+			"redis.pcall('get','other')error('x')",
+			"redis.pcall('setrange',KEYS[1],5e8,'x')return{err='LOW'}",
+		} {
+			eval := "EVAL redis.call('incr',KEYS[1])" + failure + " 1 k -> "
+			n.dial(StandalonePort).run(eval + `-UNSUPPORTED ...
+				MULTI  -> +OK
+				INCR k -> +QUEUED
+				` + eval + `+QUEUED
+				EXEC   -> -UNSUPPORTED ...
+				GET k  -> nil`)
 		}
 	})
 }

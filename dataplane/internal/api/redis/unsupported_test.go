@@ -146,27 +146,16 @@ func TestUnsupportedCommandsAreReported(t *testing.T) {
 	})
 }
 
-func TestFailedScriptInTransaction(t *testing.T) {
+func TestUnknownScriptAbortsTransaction(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		c := n.dial(StandalonePort)
-		exec := func(command, reply, value string) {
-			c.run("MULTI -> +OK\n INCR k -> +QUEUED\n" + command + " -> +QUEUED\n EXEC -> " + reply + "\n GETDEL k -> " + value)
-		}
-
-		for _, failure := range []string{
-			"error()", "return(redis.error_reply('LOW'))",
-			`return{err='UNSUPPORTED\32currency'}`, `error{err='UNSUPPORTED\32currency'}`,
-		} {
-			script := "EVAL redis.call(unpack(ARGV))" + failure + " 1 k "
-			for _, write := range []string{"SET k 2", "DEL k", "EXPIRE k 9"} {
-				exec(script+write, "-UNSUPPORTED a script has failed after a write: ...", "nil")
-			}
-			exec(script+"SETNX k 2", "[:1 -...", `"1"`)
-		}
-
 		for _, keys := range []string{" 0", " 1 k"} {
-			exec("EVALSHA "+strings.Repeat("a", digestLength)+keys, "-"+errNoScript.Error(), "nil")
+			n.dial(StandalonePort).run(`
+				MULTI  -> +OK
+				INCR k -> +QUEUED
+				EVALSHA ` + strings.Repeat("a", digestLength) + keys + ` -> +QUEUED
+				EXEC   -> -` + errNoScript.Error() + `
+				GET k  -> nil`)
 		}
 	})
 }
