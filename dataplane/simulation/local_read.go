@@ -25,7 +25,7 @@ func (p *process) readLocally(q *request) {
 		w.coverage[lockedKeyReads]++
 		q.advance()
 	default:
-		r := &localRead{q: q, before: before, state: p.states[id]}
+		r := &localRead{q: q, before: before, state: p.states[id], applied: before.Deletes.Applied()}
 		p.maybePauseBefore(r.readValue)
 	}
 }
@@ -40,6 +40,8 @@ type localRead struct {
 	value   []byte
 	version entry.Version
 	found   bool
+	applied uint64        // the replica had applied these entries before the value was read
+	absence entry.Absence // confirm sets it
 }
 
 func (r *localRead) readValue() {
@@ -59,6 +61,7 @@ func (r *localRead) confirm() {
 	p := r.q.p
 	w := p.n.w
 	id := r.q.op.Partition
+	r.absence = r.before.Deletes.Absence(r.q.op.Key, r.before.Lineage, r.applied)
 	after := p.views[id]
 	now := p.now()
 	switch {
@@ -98,6 +101,8 @@ func (r *localRead) respond(view *replica.View) {
 		resp.Value = r.value
 		resp.Format = r.version.Format
 		resp.Result.Sequence = r.version.Sequence
+	} else {
+		resp.Absence = r.absence
 	}
 	q.finish(routing.Responded, resp)
 }

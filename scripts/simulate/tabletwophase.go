@@ -89,7 +89,7 @@ var twoPhaseRules = []rule{
 	{"X12 a participant ignores the Idempotency-Key", violation.Duplicate, []edit{{replicaDir + "admission.go",
 		"r.respondToKnownPrepare(op) || r.respondToKnownIdempotencyKey(op)", "r.respondToKnownPrepare(op)"}}},
 	{"X13 a transaction of gets reads once", violation.WrongResult, []edit{{twoPhaseDir + "local_read.go",
-		"r.readAgain(absent, func() { r.readAgain(present, r.concludeWithValues) })", "r.concludeWithValues()"}}},
+		"r.first = slices.Clone(verdicts)\n", "r.first = slices.Clone(verdicts)\nif true {\nr.concludeWithValues()\nreturn\n}\n"}}},
 	{"B5 a backup drops all locks", violation.Backup, []edit{{entryDir + "decision.go",
 		"branch := decisions.Of(e.Step())\n", "branch := decisions.Of(e.Step())\n\t\t\tbranch = Abort\n"}}},
 	{"B5 a backup applies all locks", violation.Backup, []edit{{entryDir + "decision.go",

@@ -122,8 +122,8 @@ var transactionWalkRules = []rule{
 	{"X11 a deposed primary votes", violation.StaleRead | violation.WrongResult, []edit{{replicaDir + "two_phase.go",
 		"r.respondUnlogged(op, sequence, ",
 		"func(a Response) { if sequence > r.committed { r.respondUnlogged(op, sequence, a) } else { r.respond(a) } }("}}},
-	{"X11 two absences are equal despite a delete", violation.StaleRead | violation.WrongResult, []edit{{replicaDir + "two_phase.go",
-		", r.newest.lastDelete)", ")"}}},
-	{"X11 two absences are equal despite a failover", violation.StaleRead | violation.WrongResult, []edit{{replicaDir + "two_phase.go",
-		" r.takeover.noopSequence,", ""}}},
+	{"X11 two absences are equal despite a delete", violation.StaleRead | violation.WrongResult, []edit{{replicaDir + "transact.go",
+		"max(v.Sequence, ev.state.data.deletes.last(key))", "max(v.Sequence, ev.state.data.deletes.base.Load())"}}},
+	{"X11 two absences are equal despite a restart", violation.StaleRead | violation.WrongResult, []edit{{replicaDir + "absence.go",
+		"t.base.Store(applied)", "t.base.Store(0)"}}},
 }

@@ -47,6 +47,7 @@ type fakeCluster struct {
 
 	mu       sync.Mutex
 	values   map[string]value
+	deleted  map[string]uint64 // the sequence of each key's last delete
 	sequence uint64
 	isFull   bool // each Put gets DiskFull
 	sent     []replica.Operation
@@ -185,6 +186,8 @@ func (f *fakeCluster) apply(op *replica.Operation) replica.Response {
 		a.Format = v.format
 		a.ExpiresIn = v.ttl
 		a.Result.Sequence = v.etag.Sequence
+	case op.Action == replica.Get:
+		a.Absence = entry.Absence{IsKnown: true, Lineage: 1, From: f.deleted[string(op.Key)], Until: f.sequence}
 	case f.isFull && op.Action == replica.Put:
 		a.Outcome = replica.DiskFull
 	case op.Action == replica.Transact || op.Action.IsTurn():
@@ -197,7 +200,7 @@ func (f *fakeCluster) apply(op *replica.Operation) replica.Response {
 			a.Replicas = 2
 			a.Result = entry.Result{Sequence: f.sequence, Details: string(r.Encode())}
 		}
-	case op.Action != replica.Get:
+	default:
 		a.Outcome = replica.PreconditionFailed
 		if f.transact(asTransaction(op)).FailedCheck == transaction.NoFailedCheck {
 			a.Outcome = replica.Done
@@ -261,9 +264,14 @@ func (f *fakeCluster) store(key string, v value) {
 	v.etag = (entry.ETag{Lineage: 1, Sequence: f.sequence})
 	if v.exists {
 		f.values[key] = v
-	} else {
-		delete(f.values, key)
+		return
 	}
+
+	delete(f.values, key)
+	if f.deleted == nil {
+		f.deleted = map[string]uint64{}
+	}
+	f.deleted[key] = f.sequence
 }
 
 func (f *fakeCluster) put(key string, data []byte) {

@@ -308,6 +308,7 @@ func (l loader) fill(v *value, op *replica.Operation, r *request.Result) error {
 
 // setFrom fills an empty copy with the response to a Get.
 func (v *value) setFrom(response *replica.Response) {
+	v.absence = response.Absence
 	if response.Outcome == replica.Found {
 		v.exists = true
 		v.data = slices.Clip(response.Value)

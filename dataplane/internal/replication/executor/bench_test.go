@@ -30,8 +30,8 @@ func BenchmarkRead(b *testing.B) {
 
 	end := readClock() + replica.Time(1<<60)
 	for name, view := range map[string]*replica.View{
-		"primary":   (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(end),
-		"secondary": (&replica.View{Epoch: 3, Lineage: 7, DirtyKeys: new(replica.DirtyKeys)}).Until(end),
+		"primary":   (&replica.View{Epoch: 3, Lineage: 7, Serving: true, Deletes: new(replica.DeleteTable)}).Until(end),
+		"secondary": (&replica.View{Epoch: 3, Lineage: 7, DirtyKeys: new(replica.DirtyKeys), Deletes: new(replica.DeleteTable)}).Until(end),
 	} {
 		b.Run(name, func(b *testing.B) {
 			p := make(Published, 1)
@@ -62,7 +62,7 @@ func BenchmarkList(b *testing.B) {
 
 			p := make(Published, partitions)
 			ids := make([]partition.ID, partitions)
-			view := (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(readClock() + replica.Time(1<<60))
+			view := (&replica.View{Epoch: 3, Lineage: 7, Serving: true, Deletes: new(replica.DeleteTable)}).Until(readClock() + replica.Time(1<<60))
 			for i := range p {
 				ids[i] = partition.ID(i)
 				state := engine.CreatePartition(ids[i], 7)

@@ -36,7 +36,7 @@ func TestReadNeedsViewAndLease(t *testing.T) {
 	current := engine.CreatePartition(0, 7)
 	current.Apply([]*entry.Entry{{Position: entry.Position{Sequence: 1, Epoch: 3}, Kind: entry.Put, Key: []byte("k"), Value: []byte("v")}})
 	now := func() replica.Time { return 100 }
-	serving := (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(101)
+	serving := (&replica.View{Epoch: 3, Lineage: 7, Serving: true, Deletes: new(replica.DeleteTable)}).Until(101)
 
 	p := make(Published, 2)
 	get := func() (replica.Response, bool) {
@@ -70,14 +70,14 @@ func TestReadNeedsViewAndLease(t *testing.T) {
 		t.Errorf("read with a lease: got sequence %d, want 1", a.Result.Sequence)
 	}
 
-	if p.Publish(0, (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(100)) {
+	if p.Publish(0, (&replica.View{Epoch: 3, Lineage: 7, Serving: true, Deletes: new(replica.DeleteTable)}).Until(100)) {
 		t.Error("renewed lease: Publish returned true, want false")
 	}
 	if _, ok := get(); ok {
 		t.Error("read served after the lease expired")
 	}
 
-	p.Publish(0, &replica.View{Epoch: 3, Lineage: 7, Serving: true, SoleReplica: true})
+	p.Publish(0, &replica.View{Epoch: 3, Lineage: 7, Serving: true, SoleReplica: true, Deletes: new(replica.DeleteTable)})
 	if _, ok := get(); !ok {
 		t.Error("read on the only in-sync replica not served, want a response without a lease")
 	}
@@ -112,7 +112,7 @@ func TestReadBatchChecksEachLeaseLast(t *testing.T) {
 		for i, until := range []replica.Time{200, 100, 300} {
 			id := partition.ID(i)
 			p.Install(id, engine.CreatePartition(id, 7))
-			p.Publish(id, (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(until))
+			p.Publish(id, (&replica.View{Epoch: 3, Lineage: 7, Serving: true, Deletes: new(replica.DeleteTable)}).Until(until))
 			ops = append(ops, &replica.Operation{Action: replica.Get, Partition: id, Key: []byte("k")})
 		}
 		putAll(1, "before")
@@ -154,7 +154,7 @@ func TestReadIsInvalidAfterStateOrEpochChange(t *testing.T) {
 	state := &storage.Partition{}
 	other := &storage.Partition{}
 	view := func(epoch partition.Epoch) *replica.View {
-		return &replica.View{Epoch: epoch, Serving: true, SoleReplica: true}
+		return &replica.View{Epoch: epoch, Serving: true, SoleReplica: true, Deletes: new(replica.DeleteTable)}
 	}
 	before := &publishedReplica{state: state, view: view(3)}
 
@@ -360,7 +360,7 @@ func BenchmarkCount(b *testing.B) {
 	for id := range partition.ID(len(p)) {
 		all[id] = id
 		p.Install(id, &storage.Partition{})
-		p.Publish(id, &replica.View{Serving: true, SoleReplica: true})
+		p.Publish(id, &replica.View{Serving: true, SoleReplica: true, Deletes: new(replica.DeleteTable)})
 	}
 	for b.Loop() {
 		p.List(storage.ForList, &listing.Query{Count: true}, all, func() replica.Time { return 1 })
@@ -373,7 +373,7 @@ func TestReadFromMemtableAllocatesNothing(t *testing.T) { // AllocsPerRun does n
 	state.Apply([]*entry.Entry{{Position: entry.Position{Sequence: 1, Epoch: 3}, Kind: entry.Put, Key: op.Key, Value: []byte("v"), Expires: 1000}})
 	p := make(Published, 1)
 	p.Install(0, state)
-	p.Publish(0, &replica.View{Epoch: 3, Serving: true, SoleReplica: true})
+	p.Publish(0, &replica.View{Epoch: 3, Serving: true, SoleReplica: true, Deletes: new(replica.DeleteTable)})
 	var result metrics.Read
 	got := testing.AllocsPerRun(1000, func() { _, result = p.Read(op, func() replica.Time { return 1 }) })
 	if got != 0 || result != metrics.ReadLocal {

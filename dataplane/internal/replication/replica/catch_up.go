@@ -565,6 +565,7 @@ func (g *ExecutorGroup) FinishSnapshotInstall(now Time, meta SnapshotMeta, state
 	r.installingSnapshot = false
 	r.untrackEntriesFrom(r.applied + 1)
 	r.transactions.reset(state.Unfinished())
+	r.deletes.reset(meta.Applied.Sequence)
 	r.log.reset(meta.Applied)
 	r.clock = loggedClock{last: meta.LoggedAt, at: g.now, entry: meta.LoggedAt} // the old copy's time may be ahead (Q5)
 

@@ -115,6 +115,7 @@ func (g *ExecutorGroup) Load(c Copy) {
 	r.unverified = !c.Verified
 
 	r.log.reset(c.Applied)
+	r.deletes.reset(c.Applied.Sequence)
 	r.clock.observeEntry(c.LoggedAt, g.cfg.StartedAt)
 	r.transactions.reset(c.State.Unfinished())
 	for _, e := range c.Log {
@@ -205,6 +206,7 @@ func (g *ExecutorGroup) replica(id partition.ID) *replica {
 	r.nodes = &g.nodeTable
 	r.transactions = new(transactionTable)
 	r.dirtyKeys = new(DirtyKeys)
+	r.deletes = new(DeleteTable)
 	r.transactions.locks.groupBytes = &g.preparedBytes
 	r.clock = loggedClock{at: g.now}
 

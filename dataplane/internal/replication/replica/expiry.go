@@ -27,6 +27,8 @@ func (r *replica) readExpired(op *Operation) {
 		response.Result = entry.Result{Sequence: e.Sequence, Existed: true}
 		response.Format = e.Format
 		response.ExpiresIn = e.Version().TimeLeft(r.loggedNow())
+	} else {
+		response.Absence = entry.Absence{IsKnown: true, Lineage: r.lineage, From: e.Sequence, Until: e.Sequence}
 	}
 	r.respondUnlogged(op, e.Sequence, response)
 }

@@ -36,6 +36,7 @@ type localData struct {
 	appendedAt   Time // when this incarnation last appended an entry
 	diskTimer    stopwatch
 	dirtyKeys    *DirtyKeys // the keys of unapplied entries, for readers outside the executor
+	deletes      *DeleteTable
 	transactions *transactionTable
 
 	durable   uint64 // entries up to this sequence are on disk
@@ -81,7 +82,9 @@ func (d *localData) addEntry(e *entry.Entry, now Time) {
 // apply makes the entries up to sequence readable.
 func (d *localData) apply(sequence uint64) {
 	entries := d.log.between(d.applied, sequence)
+	d.deletes.note(entries) // this precedes Apply, or a reader could miss both a value and its delete (R3)
 	d.state.Apply(entries)
+	d.deletes.applied.Store(sequence)
 	for _, e := range entries {
 		d.dirtyKeys.remove(e) // this follows Apply, or a reader could take the old value for the newest (R1)
 		d.transactions.applied(e)

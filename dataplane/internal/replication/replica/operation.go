@@ -321,11 +321,20 @@ type Response struct {
 	OmittedSize   int           // Found, Decided: the size of a value omitted because of MaxValueSize, else zero
 	Format        entry.Format  // Found
 	ExpiresIn     time.Duration // Found: the remaining TTL in whole milliseconds, or zero without a TTL
+	Absence       entry.Absence // NotFound: the version of a Get's key, if it is known (R3)
 	Configuration *partition.Configuration
 	IsLocked      bool // TimedOut: a key of the operation is locked (X3)
 	// Leased means that the response is valid only before LeaseUntil (L3, W5). See CheckLease.
 	Leased     bool
 	LeaseUntil Time
+}
+
+// IsSameVersion reports whether the responses to two Gets of a key prove that it has not changed between them.
+func (r *Response) IsSameVersion(other *Response) bool {
+	if r.Outcome == Found && other.Outcome == Found {
+		return r.Lineage == other.Lineage && r.Result.Sequence == other.Result.Sequence
+	}
+	return r.Absence.Overlaps(other.Absence)
 }
 
 // OmitLongValue removes a value larger than maxSize bytes, and sets OmittedSize. Zero means no

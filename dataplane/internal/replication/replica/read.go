@@ -36,6 +36,7 @@ type View struct {
 	SoleReplica bool // no other replica is in sync, so reads need no lease
 	Diverged    bool // the data may be wrong, so the copy does not even serve stale reads (C9)
 	DirtyKeys   *DirtyKeys
+	Deletes     *DeleteTable
 	lockedKeys  *DirtyKeys
 
 	until   atomic.Int64  // the expiry of the lease if Serving is set, otherwise of the grant
@@ -145,6 +146,7 @@ func (r *replica) publish() {
 		SoleReplica: alone,
 		Diverged:    diverged,
 		DirtyKeys:   r.dirtyKeys,
+		Deletes:     r.deletes,
 		lockedKeys:  &r.transactions.locks.published,
 	}
 	r.view.renew(until, origin, r.grantHorizon)
@@ -171,6 +173,7 @@ func (r *replica) tryRead(op *Operation) bool {
 	}
 	if !ok {
 		response.Outcome = NotFound
+		response.Absence = r.deletes.Absence(op.Key, r.lineage, r.applied)
 		r.respondLeased(response)
 		return true
 	}

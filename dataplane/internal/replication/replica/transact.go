@@ -92,19 +92,20 @@ type evaluation struct {
 	newest       uint64 // the newest entry that the result relies on
 	valueBytes   int    // the size of the values that the branch returns or writes
 	touchedBytes int    // the size of the values that touches write again
-
-	hasAbsentKey bool // the result relies on the absence of a value
 }
 
 func newEvaluation(state *newestState, now entry.LoggedTime) evaluation {
 	return evaluation{state: state, now: now, result: transaction.Result{FailedCheck: transaction.NoFailedCheck}}
 }
 
-// observeVersion returns the newest version of a key, and notes that the result relies on that version.
+// observeVersion returns the newest version of a key, and notes that the result relies on that version. The sequence
+// of an absent key is no lower than that of its last delete, so every change of a key raises its sequence (R3).
 func (ev *evaluation) observeVersion(key []byte) (entry.Version, bool, error) {
 	v, ok, err := ev.state.version(key)
+	if !ok {
+		v.Sequence = max(v.Sequence, ev.state.data.deletes.last(key))
+	}
 	ev.newest = max(ev.newest, v.Sequence)
-	ev.hasAbsentKey = ev.hasAbsentKey || !ok
 	return v, ok, err
 }
 

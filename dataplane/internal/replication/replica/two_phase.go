@@ -56,11 +56,7 @@ func (r *replica) evaluatePart(op *Operation, ef *effect) error {
 		r.votedOn = max(r.votedOn, b.newest)
 	default:
 		// The sequence of an Inspect rises with each change of a key, so a driver that sees the same sequence twice
-		// knows that no key has changed (X11). An absent key has no sequence of its own. Its deletion is no later than
-		// the last one that this primary knows of, or else precedes the no-op entry.
-		if b.hasAbsentKey {
-			b.newest = max(b.newest, r.takeover.noopSequence, r.newest.lastDelete)
-		}
+		// knows that no key has changed (X11).
 	}
 	r.respondVote(op, b.vote, b.newest)
 	return nil

@@ -142,8 +142,6 @@ type newestState struct {
 	byRequest     map[entry.RequestID]*entry.Entry
 	byIdempotency map[entry.IdempotencyID]*entry.Entry
 	removedUpTo   uint64 // entries up to this one are in none of the maps
-	// lastDelete is the last added entry that removes a value. It serves as the version of absent keys (X11).
-	lastDelete uint64
 }
 
 func newestStateOf(d *localData) newestState {
@@ -163,9 +161,6 @@ func (n *newestState) add(e *entry.Entry) {
 	for i := range e.WriteCount() {
 		w := e.Write(i)
 		n.byKey[w.KeyString()] = w
-		if w.Kind == entry.Delete && w.Existed {
-			n.lastDelete = e.Sequence
-		}
 	}
 
 	if !e.Request.IsZero() {

@@ -59,21 +59,23 @@ var (
 	committed = entry.Result{Sequence: 1, Details: string((&transaction.Result{FailedCheck: transaction.NoFailedCheck}).Encode())}
 
 	scriptedVerdicts = map[string]routing.Decision{
-		"voted":     responded(replica.Response{Outcome: replica.Voted, Value: transaction.NewVote().Encode()}),
-		"changed":   responded(replica.Response{Outcome: replica.Voted, Result: entry.Result{Sequence: 2}}),
-		"done":      responded(replica.Response{Outcome: replica.Done, Result: committed}),
-		"lost":      responded(replica.Response{Outcome: replica.Done, Lineage: 2}),
-		"duplicate": responded(replica.Response{Outcome: replica.Duplicate, Result: committed}),
-		"decided":   responded(replica.Response{Outcome: replica.Decided, Value: []byte{byte(entry.Then)}}),
-		"aborted":   responded(replica.Response{Outcome: replica.Aborted, Epoch: 1}),
-		"epoch-5":   responded(replica.Response{Outcome: replica.Aborted, Epoch: 5}),
-		"found":     responded(replica.Response{Outcome: replica.Found, Result: entry.Result{Sequence: 1}}),
-		"newer":     responded(replica.Response{Outcome: replica.Found, Result: entry.Result{Sequence: 2}}),
-		"large":     responded(replica.Response{Outcome: replica.Found, OmittedSize: replica.LargeValue}),
-		"absent":    responded(replica.Response{Outcome: replica.NotFound}),
-		"507":       responded(replica.Response{Outcome: replica.DiskFull}),
-		"503":       {Verdict: routing.Unavailable},
-		"504":       {Verdict: routing.OutcomeUnknown},
+		"voted":       responded(replica.Response{Outcome: replica.Voted, Value: transaction.NewVote().Encode()}),
+		"changed":     responded(replica.Response{Outcome: replica.Voted, Result: entry.Result{Sequence: 2}}),
+		"done":        responded(replica.Response{Outcome: replica.Done, Result: committed}),
+		"lost":        responded(replica.Response{Outcome: replica.Done, Lineage: 2}),
+		"duplicate":   responded(replica.Response{Outcome: replica.Duplicate, Result: committed}),
+		"decided":     responded(replica.Response{Outcome: replica.Decided, Value: []byte{byte(entry.Then)}}),
+		"aborted":     responded(replica.Response{Outcome: replica.Aborted, Epoch: 1}),
+		"epoch-5":     responded(replica.Response{Outcome: replica.Aborted, Epoch: 5}),
+		"found":       responded(replica.Response{Outcome: replica.Found, Result: entry.Result{Sequence: 1}}),
+		"newer":       responded(replica.Response{Outcome: replica.Found, Result: entry.Result{Sequence: 2}}),
+		"large":       responded(replica.Response{Outcome: replica.Found, OmittedSize: replica.LargeValue}),
+		"absent":      responded(replica.Response{Outcome: replica.NotFound, Absence: entry.Absence{IsKnown: true, From: 1, Until: 2}}),
+		"gone-again":  responded(replica.Response{Outcome: replica.NotFound, Absence: entry.Absence{IsKnown: true, From: 3, Until: 3}}),
+		"unversioned": responded(replica.Response{Outcome: replica.NotFound}),
+		"507":         responded(replica.Response{Outcome: replica.DiskFull}),
+		"503":         {Verdict: routing.Unavailable},
+		"504":         {Verdict: routing.OutcomeUnknown},
 	}
 	turnNames   = map[replica.Action]string{replica.TryTurn: "try", replica.TakeTurn: "take", replica.CancelTurn: "cancel"}
 	actionNames = map[replica.Action]string{
@@ -388,14 +390,15 @@ func TestRoundsOfLocalRead(t *testing.T) {
 
 	const all = "get 2 0 1: "
 	for name, script := range map[string]string{
-		"unchanged":       all + "found found found; " + all + "found found found; = decided; end",
-		"changed":         all + "found found found; " + all + "found newer found; inspect 0 1 2",
-		"deleted":         all + "found found found; " + all + "found absent found; inspect 0 1 2",
-		"one absent key":  all + "found absent found; get 0: absent; get 2 1: found found; = decided; end",
-		"created":         all + "found absent found; get 0: found; inspect 0 1 2",
-		"two absent keys": all + "absent absent found; inspect 0 1 2",
-		"large value":     all + "found large found; inspect 0 1 2",
-		"not served":      all + "found 503 found; inspect 0 1 2",
+		"unchanged":                all + "found found found; " + all + "found found found; = decided; end",
+		"changed":                  all + "found found found; " + all + "found newer found; inspect 0 1 2",
+		"deleted":                  all + "found found found; " + all + "found absent found; inspect 0 1 2",
+		"absent keys":              all + "absent absent found; " + all + "absent absent found; = decided; end",
+		"created":                  all + "found absent found; " + all + "found found found; inspect 0 1 2",
+		"created and deleted":      all + "found absent found; " + all + "found gone-again found; inspect 0 1 2",
+		"absent without a version": all + "found unversioned found; " + all + "found unversioned found; inspect 0 1 2",
+		"large value":              all + "found large found; inspect 0 1 2",
+		"not served":               all + "found 503 found; inspect 0 1 2",
 	} {
 		t.Run(name, func(t *testing.T) { play(t, begin(n, transaction.Get), script) })
 	}

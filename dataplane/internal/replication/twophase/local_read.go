@@ -10,12 +10,8 @@ import (
 )
 
 // A local read returns only values that were all current at one moment. It reads each key twice, because with a single
-// read it could see half of another transaction. Since ETags are never reused, equal ETags show that no value changed
-// between the rounds (X13).
-//
-// An absent key has no ETag, and may have existed in between. At most one key may therefore be absent. It is read again
-// between the two rounds, and that read is the transaction's linearization point. In any other case, the driver asks
-// the primaries.
+// read it could see half of another transaction. If the versions show that no key has changed, whether it has a value
+// or not, all results were current between the rounds (X13). In any other case, the driver asks the primaries.
 
 // localRead serves a transaction of gets with linearizable reads of single keys, which need no round trip at an in-sync
 // replica.
@@ -47,46 +43,32 @@ func (r *localRead) begin() {
 	r.then(r.confirmFirstReads)
 }
 
-// confirmFirstReads takes the verdicts of the first round, and reads the keys again: first the absent one, if there is
-// one, and then the others.
+// confirmFirstReads takes the verdicts of the first round, and reads the keys again.
 func (r *localRead) confirmFirstReads(verdicts []routing.Decision) {
-	r.first = slices.Clone(verdicts)
-	var absent, present []int
-	for i := range verdicts {
-		switch outcome := outcomeOf(&verdicts[i]); {
-		case outcome == replica.NotFound:
-			absent = append(absent, i)
-		case outcome == replica.Found && verdicts[i].Response.OmittedSize == 0:
-			present = append(present, i)
-		default: // the read has failed, or the value is too large
-			r.askPrimaries()
-			return
-		}
-	}
-
-	if len(absent) > 1 {
+	if slices.ContainsFunc(verdicts, isIncomplete) {
 		r.askPrimaries()
 		return
 	}
-	r.readAgain(absent, func() { r.readAgain(present, r.concludeWithValues) })
-}
 
-// readAgain repeats the gets with the given indexes, and continues with next if their keys are unchanged.
-func (r *localRead) readAgain(indexes []int, next func()) {
-	for _, i := range indexes {
+	r.first = slices.Clone(verdicts)
+	for i := range r.first {
 		r.get(i, noValues)
 	}
-
-	r.then(func(verdicts []routing.Decision) {
-		for i, index := range indexes {
-			first, second := &r.first[index], &verdicts[i]
-			if outcomeOf(second) != outcomeOf(first) || versionOf(second) != versionOf(first) {
+	r.then(func(second []routing.Decision) {
+		for i := range second {
+			if outcomeOf(&second[i]) == noResponse || !second[i].Response.IsSameVersion(&r.first[i].Response) {
 				r.askPrimaries()
 				return
 			}
 		}
-		next()
+		r.concludeWithValues()
 	})
+}
+
+// isIncomplete reports whether a read has failed, or its value is too large.
+func isIncomplete(verdict routing.Decision) bool {
+	outcome := outcomeOf(&verdict)
+	return outcome != replica.NotFound && (outcome != replica.Found || verdict.Response.OmittedSize > 0)
 }
 
 // get adds a read to the round.
