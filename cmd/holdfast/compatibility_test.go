@@ -17,7 +17,7 @@ import (
 )
 
 // features are what this build offers, as lines of a list in scripts/compatibility. A line is true if the list must
-// contain it. A hidden flag is false, so that it keeps an old promise without making a new one.
+// contain it. A hidden flag is false, because it makes no promise.
 type features map[string]bool
 
 func TestCommandsKeepTheirPromises(t *testing.T) {
@@ -39,7 +39,7 @@ func TestCommandsKeepTheirPromises(t *testing.T) {
 		offered[fmt.Sprintf("exit code %d %s", c.code, names[c.code])] = true
 	}
 
-	offered.check(t, "commands.txt", promised, "To rename a command or flag, keep the old one and hide it.")
+	offered.check(t, "commands.txt", promised)
 }
 
 // TestMetricsMatchDocument ensures that the document describes what the servers export.
@@ -59,21 +59,20 @@ func TestMetricsKeepTheirPromises(t *testing.T) {
 		}
 	}
 
-	offered.check(t, "metrics.txt", readLines(t, "scripts/compatibility/metrics.txt"),
-		"To replace a metric, export and document the new one beside it.")
+	offered.check(t, "metrics.txt", readLines(t, "scripts/compatibility/metrics.txt"))
 }
 
-func (f features) check(t *testing.T, list string, promised []string, advice string) {
+func (f features) check(t *testing.T, list string, promised []string) {
 	t.Helper()
 	broken := slices.DeleteFunc(slices.Clone(promised), func(line string) bool { _, ok := f[line]; return ok })
 	if len(broken) > 0 {
-		t.Fatalf("this change breaks promises in scripts/compatibility/%s:\n%s\nUsers rely on them, so restore them "+
-			"instead of editing the list. %s", list, strings.Join(broken, "\n"), advice)
+		t.Fatalf("this change breaks promises in scripts/compatibility/%s:\n%s\nUsers rely on them, so restore them, "+
+			"or delete the lines and add the upgrade step to the changelog.", list, strings.Join(broken, "\n"))
 	}
 
 	maps.DeleteFunc(f, func(line string, mustBeListed bool) bool { return !mustBeListed || slices.Contains(promised, line) })
 	if len(f) > 0 || !slices.IsSorted(promised) {
-		t.Errorf("add these lines to scripts/compatibility/%s, and sort it with LC_ALL=C. Once released, they stay:\n%s",
+		t.Errorf("add these lines to scripts/compatibility/%s, and sort it with LC_ALL=C:\n%s",
 			list, strings.Join(slices.Sorted(maps.Keys(f)), "\n"))
 	}
 }
