@@ -82,7 +82,7 @@ func (c *importCommand) dryRun(
 	checks = append(checks, checkCommands(usage))
 	checks = append(checks, checkScripts(usage)...)
 	checks = append(checks, checkEviction(usage, census.withoutTTL), checkNotifications(usage))
-	checks = append(checks, checkConnections(ctx, usage, cluster), pipelinesNote)
+	checks = append(checks, checkConnections(ctx, usage, cluster))
 	checks = append(checks, checkStatistics(usage)...)
 	return c.reportChecks(t, checks)
 }
@@ -309,13 +309,6 @@ func lowestConnectionLimit(ctx context.Context, cluster *admin.Client) (int, err
 		return 0, errors.New("no node has responded")
 	}
 	return slices.Min(limits), nil
-}
-
-// pipelinesNote is part of every report, because statistics do not show whether an application uses pipelines.
-var pipelinesNote = sourceCheck{
-	Name:    "Pipelines",
-	Result:  resultNote,
-	Summary: "A pipeline's writes to different keys can become visible out of order. MULTI prevents that.",
 }
 
 // checkStatistics lists the Redis servers whose statistics are missing from the other checks, if there are any.
