@@ -112,6 +112,9 @@ func TestUnsupportedScriptWritesNothing(t *testing.T) {
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		for _, failure := range []string{
 			"redis.call('info')",
+			"return(redis.pcall('info'))",
+			"error(redis.pcall('info').err..redis.call('incr',KEYS[1]))",
+			"error(select(2,pcall(redis.call,'info')))",
 			"os.clock()",
 			"redis.pcall('get','other')error('x')",
 			"redis.pcall('setrange',KEYS[1],5e8,'x')return{err='LOW'}",
