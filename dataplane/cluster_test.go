@@ -47,11 +47,17 @@ func newCluster(t *testing.T, nodes, partitions int) *testCluster {
 // newConfiguredCluster starts a cluster. configure may change the configuration of each node.
 func newConfiguredCluster(t *testing.T, nodes, partitions int, configure func(*Config)) *testCluster {
 	t.Helper()
+	return newClusterAt(t, partition.LatestClusterVersion, nodes, partitions, configure)
+}
+
+// newClusterAt is like newConfiguredCluster, but the cluster has the given cluster version.
+func newClusterAt(t *testing.T, v partition.ClusterVersion, nodes, partitions int, configure func(*Config)) *testCluster {
+	t.Helper()
 	c := &testCluster{
 		t: t, dir: t.TempDir(), network: memnet.New(), configure: configure, nodes: map[partition.NodeID]*DataNode{}, dirs: map[partition.NodeID]string{},
 		client: &http.Client{Transport: memnet.NewHTTPTransport()}, began: time.Now(),
 		coordinators: newFakeCoordinators(&partition.Map{
-			Version: 1, ClusterID: "test cluster", ClusterVersion: partition.LatestClusterVersion,
+			Version: 1, ClusterID: "test cluster", ClusterVersion: v,
 			Settings: partition.Settings{
 				Partitions: partitions, ReplicationFactor: min(nodes, 3), MinInSync: min(nodes, 2), ExpectNodes: nodes,
 			},

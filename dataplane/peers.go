@@ -39,6 +39,7 @@ func (h *peerHandler) Operation(op replica.Operation, reply func(body []byte)) {
 		// The fence is checked after the read, because the node may have been fenced during the read.
 		// The executor rejects a sender whose map is too old to show that the cluster is closed.
 		if route == metrics.ReadLocal && h.Fenced() == nil && !op.Epoch.IsFencedBy(response.Epoch) {
+			response.OmitAbsence(op.WantsAbsence)
 			peer.Reply(reply, &response)
 			return
 		}

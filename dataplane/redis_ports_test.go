@@ -110,38 +110,6 @@ func TestSharedRedisClusterAddressIsLogged(t *testing.T) {
 	}
 }
 
-// A missing key has no ETag, so only the connection's own read shows that a value came and went.
-func TestRedisWatchNoticesValueThatWasRead(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := newConfiguredCluster(t, 1, 8, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
-		synctest.Wait()
-
-		var conns [2]*redistest.Conn
-		for i := range conns {
-			raw, err := memnet.DialHTTP(t.Context(), "tcp", c.node("n1").RedisAddr())
-			if err != nil {
-				t.Fatal(err)
-			}
-			conns[i] = redistest.NewConn(raw)
-			defer raw.Close()
-		}
-
-		for _, step := range []struct {
-			conn          int
-			command, want string
-		}{
-			{0, "WATCH k", "+OK"}, {1, "SET k v", "+OK"}, {0, "GET k", `"v"`}, {1, "DEL k", ":1"},
-			{0, "MULTI", "+OK"}, {0, "SET k w", "+QUEUED"}, {0, "EXEC", "nil"},
-			{0, "WATCH k", "+OK"}, {0, "GET k", "nil"}, {0, "MULTI", "+OK"}, {0, "SET k w", "+QUEUED"}, {0, "EXEC", "[+OK]"},
-		} {
-			if got, err := conns[step.conn].Do(strings.Fields(step.command)...); err != nil || got.String() != step.want {
-				t.Fatalf("%s: got %v, %v, want %s", step.command, got, err, step.want)
-			}
-		}
-	})
-}
-
 // Only MOVED tells a client of Redis Cluster to use another node, so the port must outlast a slow handover.
 func TestLeavingNodeRedirectsRedisClients(t *testing.T) {
 	t.Parallel()

@@ -233,6 +233,9 @@ func asTransaction(op *replica.Operation) *transaction.Transaction {
 func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
 	r := &transaction.Result{FailedCheck: slices.IndexFunc(t.Checks, func(c transaction.Check) bool {
 		v := f.values[string(c.Key)]
+		if c.Condition == transaction.StayedAbsent {
+			return v.exists || f.deleted[string(c.Key)] > c.ETag.Sequence
+		}
 		return (c.Condition == transaction.HasETag && v.etag != c.ETag) || (c.Condition != transaction.HasETag && !v.meets(&c))
 	})}
 

@@ -9,17 +9,20 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // A transaction holds no locks while the client builds it. MULTI only queues commands on the connection, and WATCH only
-// records the ETags of keys. EXEC then turns both into one job: see exec.go.
+// records the versions of keys. EXEC then turns both into one job: see exec.go.
 
 // multi is the transaction of a connection: the keys of WATCH, and the commands after MULTI.
 type multi struct {
 	watched   []watchedKey
-	watchedAt map[string]int // the index in watched of each key
-	watchErr  error          // why a WATCH has failed; the transaction lacks a condition, so it must not run
+	isWatched map[string]bool // the keys in watched
+	watchErr  error           // why a WATCH has failed; the transaction lacks a condition, so it must not run
 	isOpen    bool
 	rejection error // why a command was not queued
 	queued    []queuedCommand
@@ -106,13 +109,11 @@ func abortsTransaction(err error) bool {
 	return request.KindOf(err) != request.KindNone || isUnsupported(err)
 }
 
-// watchedKey is a key with the ETag that WATCH has read. The ETag is zero if the key had no value.
+// watchedKey is a key with the version that WATCH has read: its ETag, or its absence if the key had no value.
 type watchedKey struct {
-	key  []byte
-	etag entry.ETag
-	// hasChanged is set when a later command of the connection sees a different ETag. Only the command that is
-	// currently running for the key may access it.
-	hasChanged bool
+	key     []byte
+	etag    entry.ETag
+	absence entry.Absence
 }
 
 func (c *conn) unwatch([][]byte) resp.Reply {
@@ -120,7 +121,7 @@ func (c *conn) unwatch([][]byte) resp.Reply {
 	return resp.OK
 }
 
-// watch reads the ETags of keys. A key that is watched already keeps its first ETag.
+// watch reads the versions of keys. A key that is watched already keeps its first version.
 func (c *conn) watch(args [][]byte) resp.Reply {
 	if c.multi.isOpen {
 		return resp.Error("ERR WATCH inside MULTI is not allowed")
@@ -142,7 +143,7 @@ func (c *conn) watch(args [][]byte) resp.Reply {
 // watchKeys reads the keys that are not watched yet, and adds them to the transaction.
 func (c *conn) watchKeys(keys [][]byte, slot int) error {
 	_, distinct := newCopies(keys)
-	added := slices.DeleteFunc(distinct, func(v *value) bool { return c.multi.findWatched(v.key) != nil })
+	added := slices.DeleteFunc(distinct, func(v *value) bool { return c.multi.isWatched[string(v.key)] })
 	if err := cmp.Or(c.checkSlot(slot), checkKeyCount(len(c.multi.watched)+len(added))); err != nil {
 		return err
 	}
@@ -155,11 +156,9 @@ func (c *conn) watchKeys(keys [][]byte, slot int) error {
 		return err
 	}
 
-	// The ETags may be read separately, because EXEC compares all of them at one moment.
+	// The versions may be read separately, because EXEC compares all of them at one moment.
 	call := c.newCall()
-	l := loader{call: &call, memory: &jobMemory{server: c.server, share: minShare}, needsNoData: true}
-	defer l.memory.release()
-	if err := l.loadSeparately(added); err != nil {
+	if err := readVersions(c.server, &call, added); err != nil {
 		return err
 	}
 	c.multi.addWatched(added)
@@ -176,13 +175,13 @@ func (m *multi) slotWith(keys [][]byte) int {
 }
 
 func (m *multi) addWatched(values []*value) {
-	if m.watchedAt == nil {
-		m.watchedAt = map[string]int{}
+	if m.isWatched == nil {
+		m.isWatched = map[string]bool{}
 	}
 	for _, v := range values {
-		m.watchedAt[string(v.key)] = len(m.watched)
-		m.watched = append(m.watched, watchedKey{key: v.key, etag: v.etag})
-		m.bytes += resp.ArgumentOverhead + cap(v.key) + len(v.key) // watchedAt keeps a second copy
+		m.isWatched[string(v.key)] = true
+		m.watched = append(m.watched, watchedKey{key: v.key, etag: v.etag, absence: v.absence})
+		m.bytes += resp.ArgumentOverhead + cap(v.key) + len(v.key) // isWatched keeps a second copy
 	}
 }
 
@@ -201,41 +200,95 @@ func (m *multi) allowsMoved() bool {
 	return !m.hasWatchedKeys()
 }
 
-// findWatched returns nil if the key is not watched.
-func (m *multi) findWatched(key []byte) *watchedKey {
-	if at, ok := m.watchedAt[string(key)]; ok {
-		return &m.watched[at]
+// A missing key has no ETag, so it takes two steps to notice that it was set and deleted again. EXEC compares the key's
+// version (R3) with that of WATCH once it has read its keys, and the commit checks that the key has stayed absent since.
+// Cluster version 4 lacks that check, so there a value goes unnoticed if it begins and ends between those two steps.
+
+// areUnchanged reports whether the copies of the watched keys have the versions that WATCH has read. If so, it marks the
+// absent ones for the check of the commit.
+func areUnchanged(watched []watchedKey, values []*value, limits *jobLimits) (bool, error) {
+	var absent, again []*value // the copies that lack a version, and their second reads
+	for i, w := range watched {
+		v := values[i]
+		if v.etag != w.etag {
+			return false, nil
+		}
+		if v.lacksVersion() { // a transaction has read it
+			absent = append(absent, v)
+			again = append(again, &value{key: v.key})
+		}
+	}
+
+	if len(again) > 0 {
+		call := limits.newCall()
+		if err := readVersions(limits.server, &call, again); err != nil {
+			return false, err
+		}
+		for i, v := range absent {
+			v.absence = again[i].absence // it stays unknown if the key has a value now
+		}
+	}
+
+	for i, w := range watched {
+		v := values[i]
+		if !v.isSameVersion(&value{etag: w.etag, absence: w.absence}) {
+			return false, nil
+		}
+		v.mustStayAbsent = v.absence.IsKnown && canCheckAbsence(limits.server.backend.Map())
+	}
+	return true, nil
+}
+
+// canCheckAbsence reports whether all primaries know transaction.StayedAbsent. A node without a map commits nothing.
+func canCheckAbsence(m *partition.Map) bool {
+	return m != nil && m.ClusterVersion >= partition.ClusterVersion5
+}
+
+// readVersions reads keys separately and without their data, so that each copy has an ETag or a known absence.
+func readVersions(s *Server, call *request.Call, values []*value) error {
+	l := loader{call: call, memory: &jobMemory{server: s, share: minShare}, needsNoData: true}
+	defer l.memory.release()
+	if err := l.loadSeparately(values); err != nil {
+		return err
+	}
+
+	unknown := slices.DeleteFunc(slices.Clone(values), func(v *value) bool { return !v.lacksVersion() })
+	for chunk := range slices.Chunk(unknown, maxOperations) {
+		if err := inspectVersions(call, chunk); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// observe makes a plan record any change that it sees in a watched key. EXEC alone would not notice that a missing key
-// was set and deleted again, although the client may have read the value in between and acted on it.
-func (m *multi) observe(p *plan) {
-	if !m.hasWatchedKeys() {
-		return
+// inspectVersions asks the primaries for the versions of keys that another node has not found. That is necessary at
+// cluster version 4, where only the response to an Inspect has a sequence that rises with a key's delete (X11).
+func inspectVersions(call *request.Call, values []*value) error {
+	ops := make([]replica.Operation, len(values))
+	for i, v := range values {
+		part := &transaction.Part{CheckIndexes: []int{0}}
+		part.Transaction.Checks = []transaction.Check{{Key: v.key, Condition: transaction.Absent}}
+		ops[i] = replica.Operation{Action: replica.Inspect, Part: part, Transaction: &part.Transaction}
 	}
+	results := make([]request.Result, len(ops))
+	call.Do(ops, results)
 
-	// Capture the current watches, because the connection may begin its next transaction before the plan runs.
-	current := multi{watched: m.watched, watchedAt: m.watchedAt}
-	compare := func(values []*value) {
-		for _, v := range values {
-			if w := current.findWatched(v.key); w != nil && v.etag != w.etag {
-				w.hasChanged = true
-			}
+	for i, v := range values {
+		failure, response := results[i].Failure, &results[i].Response
+		if failure != nil && failure.Kind != request.KindOutcomeUnknown {
+			return failure
 		}
-	}
+		vote, err := transaction.DecodeVote(response.Value)
+		if err != nil { // an Inspect is routed like a write, but changes nothing even if its outcome is unknown
+			return request.NewUnavailable("the primary of a watched key has not responded")
+		}
 
-	if run := p.onCopies; run != nil {
-		p.onCopies = func(values []*value) resp.Reply {
-			compare(values)
-			return run(values)
+		lineage, sequence := response.Lineage, response.Result.Sequence
+		if vote.FailedCheck == transaction.NoFailedCheck {
+			v.absence = entry.Absence{IsKnown: true, Lineage: lineage, From: sequence, Until: sequence}
+		} else {
+			v.etag = entry.ETag{Lineage: lineage, Sequence: sequence}
 		}
 	}
-	if run := p.withLimits; run != nil {
-		p.withLimits = func(values []*value, limits *jobLimits) resp.Reply {
-			compare(values)
-			return run(values, limits)
-		}
-	}
+	return nil
 }

@@ -6,7 +6,51 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
+
+// The key is missing both when EXEC reads it and when the primary evaluates the write-back.
+func TestWatchNoticesValueJustBeforeCommit(t *testing.T) {
+	t.Parallel()
+	for name, transaction := range map[string]string{
+		"EXEC writes the key":     "SET {a}lock 1 -> +QUEUED",
+		"EXEC writes another key": "SET {a}stock 1 -> +QUEUED",
+		"EXEC sets and deletes":   "SET {a}lock 1 -> +QUEUED\n DEL {a}lock -> +QUEUED",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+				c := n.dial(StandalonePort).run("WATCH {a}lock -> +OK\n MULTI -> +OK").run(transaction)
+				n.locked(func() {
+					n.before = func(op *replica.Operation) {
+						if !request.IsRead(op) {
+							n.store("{a}lock", value{exists: true})
+							n.store("{a}lock", value{})
+						}
+					}
+				})
+
+				c.run("EXEC -> nil\n EXISTS {a}lock {a}stock -> :0")
+			})
+		})
+	}
+}
+
+func TestWatchNoticesValueOfEarlierJobsInGroup(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		const begin = "WATCH a -> +OK\n MULTI -> +OK\n APPEND a x -> +QUEUED"
+		inGroup, afterGroup := n.dial(StandalonePort).run(begin), n.dial(StandalonePort).run(begin)
+
+		others := n.inOneGroup("a", "APPEND a y", "GETDEL a")
+		inGroup.write("EXEC\n")
+		others[0].want(":1")
+		others[1].want(`"y"`)
+
+		inGroup.want("nil")
+		afterGroup.run("EXEC -> nil")
+	})
+}
 
 func TestExecAfterFailedWatchCommitsNothing(t *testing.T) {
 	t.Parallel()

@@ -156,18 +156,6 @@ func TestConflicts(t *testing.T) {
 	})
 }
 
-// The key is missing at WATCH and at EXEC, but the client has acted on a value.
-func TestWatchOfMissingKeyNoticesValueInBetween(t *testing.T) {
-	t.Parallel()
-	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		c := n.dial(StandalonePort).run("WATCH a -> +OK")
-		other := n.dial(StandalonePort).run("SET a 1 -> +OK")
-		c.run(`GET a -> "1"`)
-		other.run("DEL a -> :1")
-		c.run("MULTI -> +OK\n SET a 2 -> +QUEUED\n EXEC -> nil")
-	})
-}
-
 // A pipeline can arrive in several parts. The client retries the first SET, which must not replace the second one.
 func TestFailureOutlastsPartOfPipeline(t *testing.T) {
 	t.Parallel()
@@ -176,18 +164,6 @@ func TestFailureOutlastsPartOfPipeline(t *testing.T) {
 		c.want("-NOTAPPLIED ...")
 		c.write(" 1\r\n").want("-TRYAGAIN an earlier command ...")
 		c.run("GET a -> nil")
-	})
-}
-
-// The race detector checks this test: the commands run concurrently, and each notes a change of its own key.
-func TestCommandsForWatchedKeysRunConcurrently(t *testing.T) {
-	t.Parallel()
-	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		n.latency.Store(int64(time.Millisecond))
-		c := n.dial(StandalonePort).run("WATCH {a}1 {a}2 -> +OK")
-		n.dial(StandalonePort).run("MSET {a}1 x {a}2 x -> +OK")
-		c.pipeline("GETEX {a}1 PERSIST -> \"x\"\n GETEX {a}2 PERSIST -> \"x\"")
-		c.run("MULTI -> +OK\n EXEC -> nil")
 	})
 }
 

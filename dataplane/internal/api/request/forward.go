@@ -372,6 +372,7 @@ func (f *Forwarder) advance(now replica.Time, index int) {
 		if f.Tracer != nil {
 			f.Tracer.StartAttempt(d.To, &m.Partitions[o.Op.Partition])
 		}
+		o.Op.SetClusterVersion(m.ClusterVersion)
 		f.send(index)
 	case routing.WaitForMap:
 		f.mapVersion = min(f.mapVersion, d.MapVersion)

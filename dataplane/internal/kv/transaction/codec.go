@@ -75,7 +75,7 @@ func (c *Check) walk(w *codec.Walker) {
 	walkKey(w, &c.Key)
 
 	switch c.Condition {
-	case HasETag:
+	case HasETag, StayedAbsent:
 		c.ETag.Walk(w)
 	case HasValue:
 		codec.Bytes(w, &c.Value, "value")

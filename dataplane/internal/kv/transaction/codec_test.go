@@ -19,6 +19,7 @@ func examples() []*Transaction {
 			{Key: key, Condition: Absent}, {Key: key, Condition: Exists}, {Key: key, Condition: HasETag, ETag: entry.ETag{Lineage: 7, Sequence: 99}},
 			{Key: key, Condition: HasValue, Value: []byte("v")}, {Key: key, Condition: HasValue, Value: []byte{}},
 		}, Then: []Op{{Action: Get, Key: key}}, ReturnCurrent: true},
+		{Checks: []Check{AbsentSince(key, entry.Absence{IsKnown: true, Lineage: 7, Until: 99})}},
 		{Then: []Op{
 			{Action: Put, Key: key, Value: []byte("v"), TTL: time.Second, Format: "text/plain", HasFormat: true},
 			{Action: Delete, Key: []byte("b")}, {Action: Touch, Key: []byte("c")},
@@ -51,6 +52,16 @@ func TestRoundTrip(t *testing.T) {
 		if got, err := DecodeResult(want.Encode()); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("got result %+v, error %v, want %+v", got, err, want)
 		}
+	}
+}
+
+// The expected bytes belong to cluster version 5, and never change.
+func TestEncodingOfStayedAbsentIsFixed(t *testing.T) {
+	t.Parallel()
+	check := AbsentSince([]byte("k"), entry.Absence{IsKnown: true, Lineage: 7, From: 8, Until: 9})
+	const want = "\x00\x01" + "\x05\x01k\x07\x00\x00\x00\x09" + "\x00\x00"
+	if got := (&Transaction{Checks: []Check{check}}).Encode(); string(got) != want {
+		t.Errorf("got %x, want %x", got, want)
 	}
 }
 

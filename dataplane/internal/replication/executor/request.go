@@ -15,6 +15,8 @@ type request struct {
 	size    int64                                    // bytes in memory
 	maxSize int                                      // MaxValueSize of the operation
 
+	wantsAbsence bool // WantsAbsence of a forwarded operation
+
 	rewritten   int          // the bytes of stored values that the operation logs again; zero until it is evaluated
 	queuedAt    replica.Time // when a large write began to wait in largeWrites
 	reservation *reservation // a large write's share in largeWrites while its replica handles it
@@ -34,7 +36,7 @@ func (e *Executor) Submit(op replica.Operation, done func(replica.Response, rout
 // SubmitForwarded passes an operation that another node forwarded to its replica. It calls reply once,
 // on any goroutine.
 func (e *Executor) SubmitForwarded(op replica.Operation, reply func(body []byte)) {
-	e.submit(op, &request{reply: reply, maxSize: op.MaxValueSize})
+	e.submit(op, &request{reply: reply, maxSize: op.MaxValueSize, wantsAbsence: op.WantsAbsence})
 }
 
 // submit rejects the operation at once if too many bytes wait already. A cold operation reaches the inbox
@@ -109,6 +111,7 @@ func (r *request) finish(response *replica.Response, d routing.Delivery) {
 		r.done(*response, d)
 		return
 	}
+	response.OmitAbsence(r.wantsAbsence)
 	peer.Reply(r.reply, response)
 }
 

@@ -33,9 +33,17 @@ func (t *DeleteTable) Absence(key []byte, lineage uint32, applied uint64) entry.
 func (t *DeleteTable) last(key []byte) uint64 {
 	last := t.base.Load()
 	if sequences := t.sequences.Load(); sequences != nil {
-		last = max(last, sequences[counterOf(key)].Load())
+		first, second := slotsOf(key)
+		last = max(last, min(sequences[first].Load(), sequences[second].Load()))
 	}
 	return last
+}
+
+// slotsOf returns the two slots of a key. As in a Bloom filter, a key looks deleted only if both have changed. With one
+// slot, a lock that is released all the time would abort every WATCH of one in 512 other keys.
+func slotsOf(key []byte) (first, second uint64) {
+	hash := mixedHash(key)
+	return hash >> (64 - dirtyKeyBits), hash << dirtyKeyBits >> (64 - dirtyKeyBits)
 }
 
 // note records the deletes of entries that are about to be applied.
@@ -49,7 +57,9 @@ func (t *DeleteTable) note(entries []*entry.Entry) {
 			if t.sequences.Load() == nil {
 				t.sequences.Store(new([dirtyKeyCounters]atomic.Uint64))
 			}
-			t.sequences.Load()[counterOf(w.Key)].Store(e.Sequence)
+			first, second := slotsOf(w.Key)
+			t.sequences.Load()[first].Store(e.Sequence)
+			t.sequences.Load()[second].Store(e.Sequence)
 		}
 	}
 }

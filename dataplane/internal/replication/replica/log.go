@@ -457,11 +457,14 @@ const (
 	dirtyKeyCounters = 1 << dirtyKeyBits
 )
 
-// counterOf returns the index of a key's counter. The keys of one partition share some bits of
-// their hash, so the hash is mixed first.
-func counterOf(key []byte) uint64 {
+// counterOf returns the index of a key's counter.
+func counterOf(key []byte) uint64 { return mixedHash(key) >> (64 - dirtyKeyBits) }
+
+// mixedHash returns a hash whose highest bits differ among the keys of one partition, although those keys share some
+// bits of their plain hash.
+func mixedHash(key []byte) uint64 {
 	const goldenRatio = 0x9e3779b97f4a7c15 // the multiplier of Fibonacci hashing
-	return (xxhash.Sum64(key) * goldenRatio) >> (64 - dirtyKeyBits)
+	return xxhash.Sum64(key) * goldenRatio
 }
 
 // IsClean reports whether the key has no unapplied entry. A value that is read from the state after

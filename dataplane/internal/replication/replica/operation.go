@@ -125,6 +125,8 @@ type Operation struct {
 	// MaxValueSize is the largest value or result, in bytes, that the sender of a Get or a Transact can accept. The
 	// response omits a larger one. Zero means no limit.
 	MaxValueSize int
+	// WantsAbsence is set in a forwarded Get whose sender can decode Response.Absence: see SetClusterVersion.
+	WantsAbsence bool
 
 	// The header ends here. The comment above lists which of these payloads each action uses.
 	Key []byte
@@ -159,6 +161,11 @@ type RestoredResult struct {
 // NewOperation returns a Transact, or an action of a turn, with its payload.
 func NewOperation(action Action, t *transaction.Transaction) Operation {
 	return Operation{Action: action, Transaction: t, encoded: t.Encode()}
+}
+
+// SetClusterVersion chooses the format in which the operation is forwarded, and so that of its response.
+func (op *Operation) SetClusterVersion(v partition.ClusterVersion) {
+	op.WantsAbsence = op.Action == Get && v >= partition.ClusterVersion5
 }
 
 // Body returns the part of the payload that may be large: the Value, or the encoded Result, Transaction or Part.
@@ -335,6 +342,13 @@ func (r *Response) IsSameVersion(other *Response) bool {
 		return r.Lineage == other.Lineage && r.Result.Sequence == other.Result.Sequence
 	}
 	return r.Absence.Overlaps(other.Absence)
+}
+
+// OmitAbsence removes the version of an absent key from the response to a forwarded operation, unless isWanted.
+func (r *Response) OmitAbsence(isWanted bool) {
+	if !isWanted {
+		r.Absence = entry.Absence{}
+	}
 }
 
 // OmitLongValue removes a value larger than maxSize bytes, and sets OmittedSize. Zero means no

@@ -146,6 +146,8 @@ func (ev *evaluation) holds(c *transaction.Check) (bool, error) {
 		return ok, nil
 	case transaction.HasETag:
 		return ok && c.ETag == entry.ETag{Lineage: ev.state.data.lineage, Sequence: version.Sequence}, nil
+	case transaction.StayedAbsent:
+		return !ok && c.ETag.Lineage == ev.state.data.lineage && version.Sequence <= c.ETag.Sequence, nil
 	default: // transaction.HasValue
 		if !ok {
 			return false, nil

@@ -195,8 +195,11 @@ func drawOperation(t *rapid.T) replica.Operation {
 	if rapid.IntRange(0, 3).Draw(t, "transaction") == 0 {
 		key := append(drawBytes(t, 5), 'k')
 		encoded := (&transaction.Transaction{
-			Checks: []transaction.Check{{Key: key, Condition: transaction.HasValue, Value: drawBytes(t, 20)}},
-			Then:   []transaction.Op{{Action: transaction.Put, Key: key, Value: drawBytes(t, 300)}},
+			Checks: []transaction.Check{
+				{Key: key, Condition: transaction.HasValue, Value: drawBytes(t, 20)},
+				{Key: key, Condition: transaction.StayedAbsent, ETag: drawETag(t)},
+			},
+			Then: []transaction.Op{{Action: transaction.Put, Key: key, Value: drawBytes(t, 300)}},
 		}).Encode()
 		op.Action = rapid.SampledFrom([]replica.Action{replica.Transact, replica.TakeTurn, replica.TryTurn, replica.CancelTurn}).Draw(t, "action")
 		op.Turn.Ends = op.Turn.Ends && op.Action == replica.Transact
@@ -206,6 +209,7 @@ func drawOperation(t *rapid.T) replica.Operation {
 		}
 	}
 
+	op.WantsAbsence = op.Action == replica.Get && rapid.Bool().Draw(t, "wants absence")
 	if op.Action == replica.Put && rapid.Bool().Draw(t, "keep ttl") {
 		op.TTL = 0
 		op.KeepTTL = true
@@ -224,6 +228,11 @@ func drawResponse(t *rapid.T) replica.Response {
 		Replicas: drawSize(t), OmittedSize: drawSize(t), Format: drawFormat(t), ExpiresIn: drawDuration(t),
 	}
 	a.IsLocked = a.Outcome == replica.TimedOut && rapid.Bool().Draw(t, "locked")
+	if a.Outcome == replica.NotFound && rapid.Bool().Draw(t, "has absence") {
+		a.Absence = entry.Absence{
+			IsKnown: true, Lineage: a.Lineage, From: rapid.Uint64().Draw(t, "from"), Until: rapid.Uint64().Draw(t, "until"),
+		}
+	}
 	return a
 }
 

@@ -41,6 +41,9 @@ func AppendOperationDetached(
 	} else if op.Turn.Ends {
 		f.step = endTurn
 	}
+	if op.WantsAbsence {
+		f.action = getWithAbsence
+	}
 	walkOperation(&w, op, &f)
 
 	if detached == nil || f.bodySize < detachedValueSize {
@@ -74,6 +77,10 @@ func decodeOperation(b []byte, now replica.Time, input ownership) (op replica.Op
 	}
 
 	op.Deadline = deadline(now, f.remaining)
+	if f.action == getWithAbsence {
+		f.action = replica.Get
+		op.WantsAbsence = true
+	}
 	op.Action = cmp.Or(turnActions[f.step], f.action)
 	op.Turn.Ends = f.step == endTurn
 
@@ -89,6 +96,13 @@ func decodeOperation(b []byte, now replica.Time, input ownership) (op replica.Op
 	}
 	return op, nil
 }
+
+// From cluster version 5 on, these first bytes mark a Get that asks for the version of an absent key, and the NotFound
+// that contains it. They leave room for further actions and outcomes.
+const (
+	getWithAbsence      replica.Action  = 0x40
+	notFoundWithAbsence replica.Outcome = 0x40
+)
 
 // turnStep is what an operation does with its turn. The encoding has no actions for turns: they travel as a Transact
 // with one of the steps in turnActions.
@@ -115,7 +129,7 @@ type operationFields struct {
 // walkOperation visits all fields except the bytes of the body, which come last.
 func walkOperation(w *codec.Walker, op *replica.Operation, f *operationFields) {
 	codec.Uint(w, &f.action, "action")
-	w.Check(f.action >= replica.Get && f.action <= replica.Forget, "action")
+	w.Check((f.action >= replica.Get && f.action <= replica.Forget) || f.action == getWithAbsence, "action")
 	codec.Uint(w, &op.Partition, "partition")
 	codec.Uint(w, &op.Epoch, "epoch")
 	codec.Duration(w, &f.remaining, "remaining time")
@@ -168,10 +182,15 @@ func deadline(now replica.Time, remaining time.Duration) replica.Time {
 }
 
 // AppendResponse appends the encoding of a response, without Tag, Leased and LeaseUntil. The
-// caller checks a leased response (replica.Response.CheckLease) before this call.
+// caller checks a leased response (replica.Response.CheckLease) before this call, and clears its Absence unless the
+// operation wants it.
 func AppendResponse(dst []byte, r *replica.Response) []byte {
 	w := codec.Walker{Out: dst}
-	walkResponse(&w, r)
+	outcome := r.Outcome
+	if r.Absence.IsKnown {
+		outcome = notFoundWithAbsence
+	}
+	walkResponse(&w, r, &outcome)
 	return w.Out
 }
 
@@ -190,18 +209,30 @@ func DecodeResponse(b []byte) (replica.Response, error) {
 func DecodeResponseInPlace(b []byte) (r replica.Response, err error) {
 	var w codec.Walker
 	w.Decode("response", ErrMalformed, b)
-	walkResponse(&w, &r)
+	walkResponse(&w, &r, &r.Outcome)
 	if err := w.End(); err != nil {
 		return replica.Response{}, err
+	}
+
+	if r.Outcome == notFoundWithAbsence {
+		r.Outcome = replica.NotFound
+		r.Absence.IsKnown = true
+		r.Absence.Lineage = r.Lineage
 	}
 	return r, nil
 }
 
-func walkResponse(w *codec.Walker, r *replica.Response) {
-	codec.Uint(w, &r.Outcome, "outcome")
-	w.Check(r.Outcome >= replica.Done && r.Outcome <= replica.LastOutcome, "outcome")
-	if r.Outcome == replica.TimedOut {
+// walkResponse visits a response whose first byte is outcome.
+func walkResponse(w *codec.Walker, r *replica.Response, outcome *replica.Outcome) {
+	codec.Uint(w, outcome, "outcome")
+	switch *outcome {
+	case replica.TimedOut:
 		codec.Bool(w, &r.IsLocked, "locked")
+	case notFoundWithAbsence:
+		codec.Uint(w, &r.Absence.From, "absent from")
+		codec.Uint(w, &r.Absence.Until, "absent until")
+	default:
+		w.Check(*outcome >= replica.Done && *outcome <= replica.LastOutcome, "outcome")
 	}
 
 	codec.Uint(w, &r.Partition, "partition")

@@ -3,6 +3,7 @@ package wire
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"math"
 	"reflect"
 	"strings"
@@ -153,6 +154,31 @@ func TestResponseRoundTrip(t *testing.T) {
 			t.Fatalf("got  %+v\nwant %+v", got, sent)
 		}
 	})
+}
+
+// The expected bytes never change. Those of cluster version 4 are the only ones that release 0.7.0 understands.
+func TestEncodingOfAbsenceIsFixed(t *testing.T) {
+	t.Parallel()
+	const (
+		restOfGet      = "0304" + "0000000000000000000000000000000000000000000000000000000000000000" + "016b00"
+		restOfNotFound = "0304" + "05000000" + "000000000000000000"
+	)
+	for version, want := range map[partition.ClusterVersion]string{
+		partition.ClusterVersion4: "01" + restOfGet + " 03" + restOfNotFound,
+		partition.ClusterVersion5: "40" + restOfGet + " 400607" + restOfNotFound,
+	} {
+		op := replica.Operation{Action: replica.Get, Partition: 3, Epoch: 4, Key: []byte("k")}
+		op.SetClusterVersion(version)
+		response := replica.Response{
+			Outcome: replica.NotFound, Partition: 3, Epoch: 4, Lineage: 5,
+			Absence: entry.Absence{IsKnown: true, Lineage: 5, From: 6, Until: 7},
+		}
+		response.OmitAbsence(op.WantsAbsence)
+
+		if got := fmt.Sprintf("%x %x", AppendOperation(nil, &op, 0), AppendResponse(nil, &response)); got != want {
+			t.Errorf("cluster version %d:\ngot  %s\nwant %s", version, got, want)
+		}
+	}
 }
 
 func TestConfigurationRoundTrip(t *testing.T) {
@@ -374,6 +400,7 @@ func FuzzOperation(f *testing.F) {
 	op := sampleOperation()
 	f.Add(AppendOperation(nil, &op, time.Second))
 	f.Add(AppendOperation(nil, &replica.Operation{Action: replica.Get, Key: []byte("k")}, 0))
+	f.Add(AppendOperation(nil, &replica.Operation{Action: replica.Get, Key: []byte("k"), WantsAbsence: true}, 0))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		op, err := DecodeOperation(b, 0)
 		if err != nil {
@@ -389,6 +416,7 @@ func FuzzResponse(f *testing.F) {
 	conf := sample(replica.Append).Configuration
 	f.Add(AppendResponse(nil, &replica.Response{Outcome: replica.Found, Value: []byte("value"), Result: entry.Result{Sequence: 1, Existed: true}}))
 	f.Add(AppendResponse(nil, &replica.Response{Outcome: replica.NotPrimary, Configuration: conf}))
+	f.Add(AppendResponse(nil, &replica.Response{Outcome: replica.NotFound, Absence: entry.Absence{IsKnown: true, Until: 1}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		a, err := DecodeResponse(b)
 		if err != nil {
