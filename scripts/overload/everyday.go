@@ -24,7 +24,7 @@ import (
 // takes samples from the two in turn, so that a busy machine slows both, and then compares the medians.
 const (
 	// A case takes at least minSamples of each build, and continues until samplingTime has passed. It takes
-	// closeSamples if the ratio is close to failingRatio, on either side, because noise could then decide the verdict.
+	// closeSamples if the ratio is close to its limit, on either side, because noise could then decide the verdict.
 	minSamples   = 3
 	closeSamples = 9
 	samplingTime = 1500 * time.Millisecond
@@ -35,6 +35,9 @@ const (
 	// a single wait for a CPU can cause.
 	failingRatio      = 2
 	noiseMilliseconds = 2
+	// orderedRatio replaces failingRatio for pipelines of writes if only this build keeps their order. That takes a
+	// transaction across partitions, for which the rate may fall to 0.35.
+	orderedRatio = 1 / 0.35
 
 	rowFormat = "%-60s %11s %11s %6s%s\n"
 )
@@ -100,7 +103,8 @@ func (c *everydayCommand) Run(ctx context.Context) (err error) {
 // everydayNode is a target of one node, which its clients reach at several distances.
 type everydayNode struct {
 	*target
-	hosts map[link]string
+	hosts           map[link]string
+	ordersPipelines bool // the build runs a pipeline's commands in order
 }
 
 // withNode starts and fills a node, calls use, and stops the node. It omits the flag if the binary is too old for it.
@@ -142,7 +146,7 @@ func (c *everydayCommand) withNode(ctx context.Context, binary, dir string, limi
 		return err
 	}
 
-	n := &everydayNode{t, c.hosts}
+	n := &everydayNode{t, c.hosts, strings.Contains(help, "--redis-pipeline-order")}
 	for _, step := range []func(context.Context) error{n.start, t.createCredentials, n.fillEverydayKeys} {
 		if err := step(ctx); err != nil {
 			return fmt.Errorf("prepare a node of %s: %w", binary, err)
@@ -169,7 +173,7 @@ func compareBuilds(ctx context.Context, cases []everydayCase, reference, current
 			return errors.Join(errs, err)
 		}
 
-		var result comparison
+		result := comparison{paysForOrder: one.pipelinesWrites && !reference.ordersPipelines}
 		for began := time.Now(); result.needsSample(time.Since(began)); {
 			result.reference.addSample(ctx, one, reference)
 			result.current.addSample(ctx, one, current)
@@ -218,9 +222,20 @@ func (s *series) String() string {
 }
 
 // comparison is the result of a case.
-type comparison struct{ reference, current series }
+type comparison struct {
+	reference, current series
+	paysForOrder       bool
+}
 
-// errSlower means that this build takes at least failingRatio times as long as the reference.
+// limit returns the slowdown at which the case fails.
+func (c *comparison) limit() float64 {
+	if c.paysForOrder {
+		return orderedRatio
+	}
+	return failingRatio
+}
+
+// errSlower means that this build has reached the limit of its slowdown.
 var errSlower = errors.New("slower than the reference")
 
 func (c *comparison) hasRatio() bool { return c.reference.err == nil && c.current.err == nil }
@@ -231,13 +246,13 @@ func (c *comparison) needsSample(elapsed time.Duration) bool {
 	if samples < minSamples || elapsed < samplingTime {
 		return c.current.err == nil
 	}
-	isClose := c.hasRatio() && c.ratio() > 0.8*failingRatio && c.ratio() < 1.2*failingRatio
+	isClose := c.hasRatio() && c.ratio() > 0.8*c.limit() && c.ratio() < 1.2*c.limit()
 	return isClose && samples < closeSamples
 }
 
 // verdict returns why the case fails, or nil. If the reference has failed, only an error of this build counts.
 func (c *comparison) verdict() error {
-	if c.hasRatio() && c.ratio() >= failingRatio && c.current.median()-c.reference.median() > noiseMilliseconds {
+	if c.hasRatio() && c.ratio() >= c.limit() && c.current.median()-c.reference.median() > noiseMilliseconds {
 		return fmt.Errorf("%.1f times %w", c.ratio(), errSlower)
 	}
 	return c.current.err

@@ -21,6 +21,8 @@ type everydayCase struct {
 	name     string
 	nodeFlag string // if it is set, the case runs on separate nodes
 	measure  measurement
+
+	pipelinesWrites bool // a Redis connection has several writes in flight
 }
 
 // measurement takes one sample, on new connections.
@@ -39,6 +41,7 @@ func everydayCases(limit int64) (cases []everydayCase) {
 		}
 		add(oneConnection(callers, caller{p, l, keys.get}), "%s: GET of %s at %v", who, keys.name, l)
 		add(oneConnection(callers, caller{p, l, keys.set}), "%s: SET of %s at %v", who, keys.name, l)
+		cases[len(cases)-1].pipelinesWrites = p == overRedis && callers > 1
 	}
 
 	// To save time, the long cases run under only one limit: most of them under the low one, which is the harder test.
@@ -73,12 +76,17 @@ func everydayCases(limit int64) (cases []everydayCase) {
 	add(pools(overHTTP1, 1, 300), "HTTP/1.1: pool of 300 from one address")
 	add(pools(overRedis, 1, 300), "Redis: pool of 300 from one address")
 	add(longPipeline(10_000, near, kilobytes.set), "pipeline of 10,000 SETs of 1 kB at %v", near)
+	cases[len(cases)-1].pipelinesWrites = true
 	add(besidePausedProcess, "local GET of 30 kB while 40 connections pause for 3 s")
 	add(afterUploads(besidePausedProcess), "local GET of 30 kB during a pause, beside an idle pool")
 	add(afterUploads(oneConnection(1, caller{overRedis, far, megabytes.get})), "Redis: GET of 1 MB at %v beside an idle pool", far)
 	add(besideDistantReaders, "local GET of 30 kB beside 60 distant readers")
 	add(longPipeline(100_000, near, kilobytes.get), "pipeline of 100,000 GETs of 1 kB at %v", near)
-	return append(cases, everydayCase{"Redis: 50 pods with pools of 20", "--max-connections=1200", pools(overRedis, 50, 20)})
+	return append(cases, everydayCase{
+		name:     "Redis: 50 pods with pools of 20",
+		nodeFlag: "--max-connections=1200",
+		measure:  pools(overRedis, 50, 20),
+	})
 }
 
 // keySet is a number of keys whose values have the same size.

@@ -27,12 +27,22 @@ func TestEverydayVerdict(t *testing.T) {
 		{"an error of the reference", broken, took(500), nil},
 		{"errors of both", broken, broken, io.EOF},
 	} {
-		result := comparison{c.reference, c.current}
+		result := comparison{reference: c.reference, current: c.current}
 		if got := result.verdict(); !errors.Is(got, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
 		if row := result.row(c.name); strings.Contains(row, "FAILED") != (c.want != nil) {
 			t.Errorf("the row %q does not show the verdict %v", row, c.want)
+		}
+	}
+}
+
+func TestOrderMayCostOnlyItsPrice(t *testing.T) {
+	t.Parallel()
+	for milliseconds, want := range map[float64]error{28: nil, 29: errSlower} {
+		result := comparison{series{milliseconds: []float64{10}}, series{milliseconds: []float64{milliseconds}}, true}
+		if got := result.verdict(); !errors.Is(got, want) {
+			t.Errorf("%v ms instead of 10: got %v, want %v", milliseconds, got, want)
 		}
 	}
 }

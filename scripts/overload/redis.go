@@ -107,6 +107,8 @@ func combinedAttacks(t *target) []*attack {
 	return []*attack{
 		t.redisAttack("mget of many keys", mget),
 		t.redisAttack("pipeline of gets", gets...),
+		t.redisAttack("pipeline of gets behind a set", append([][]string{{"SET", "small", "v"}}, gets...)...),
+		t.redisAttack("pipeline that copies a value", copies[:40]...),
 		t.redisAttack("multi of gets", multi(gets)...),
 		t.redisAttack("multi that copies a value", multi(copies)...),
 		t.redisAttack("multi that keeps collections decoded", multi(lookups)...),
