@@ -13,7 +13,7 @@ import (
 type buildsCommand struct {
 	Base      string   `arg:"" help:"The build to compare with. It also runs as the control. A build is the path of a binary, and after commas any of: partitions=N, secure, VARIABLE=VALUE, --node-flag=VALUE."`
 	Others    []string `arg:"" optional:"" sep:"none" default:"bin/holdfast" help:"The other builds. Default: bin/holdfast."`
-	Workloads []string `default:"put,get,set-16,redis-get-16" help:"Over HTTP: put, put-keyed, put-ttl, get, get-ttl, get-connect, within one partition txn-local, txn-get-local, and over two txn, txn-get. Over the Redis protocol: set, redis-get, and in pipelines set-16, set-16-ttl, redis-get-16, redis-get-16-ttl."`
+	Workloads []string `default:"put,get,set-16,redis-get-16" help:"Over HTTP: put, put-keyed, put-ttl, get, get-ttl, get-connect, within one partition txn-local, txn-get-local, and over two txn, txn-get. Over the Redis protocol: set, redis-get, and in pipelines set-16, set-16-ttl, redis-get-16, redis-get-16-ttl, and at the cluster port set-16-cluster, redis-get-16-cluster."`
 	Dir       string   `help:"Directory for data and logs, which are kept there. Default: a temporary directory."`
 	speed.Method
 }

@@ -44,10 +44,10 @@ func (s *System) primaryRoutes(ctx context.Context, w Workload, keys []string) (
 	return all, nil
 }
 
-// forwardingAddr replaces a node's cluster port by the port for the workload. A failover on a busy machine then causes
-// a warning in the report, and no MOVED that ends the run.
+// forwardingAddr replaces a node's cluster port by another one, unless the workload measures that port. A failover on a
+// busy machine then causes a warning in the report, and no MOVED that ends the run.
 func (s *System) forwardingAddr(w Workload, address string) string {
-	if s.cluster != nil {
+	if s.cluster != nil && !w.isAtClusterPort {
 		for _, n := range s.cluster.Nodes {
 			if n.RedisClusterAddr == address {
 				if w.IsDirect {

@@ -40,7 +40,10 @@ func (r *Report) MeasureRates(ctx context.Context, dir string, etcd, valkey *Sys
 		builds = append(builds, Build{r.OldName, r.Old})
 	}
 	return WithBuilds(dir, builds, func(systems []*System) error {
-		for _, name := range []string{"put", "get", "txn-local", "txn-get-local", "txn", "txn-get", "set", "redis-get", "set-16", "redis-get-16"} {
+		for _, name := range []string{
+			"put", "get", "txn-local", "txn-get-local", "txn", "txn-get",
+			"set", "redis-get", "set-16-cluster", "redis-get-16-cluster", "set-16", "redis-get-16",
+		} {
 			other := etcd
 			if workloads[name].Pipeline > 0 {
 				other = valkey
@@ -74,7 +77,10 @@ func (r *Report) MeasureCosts(ctx context.Context, dir string) error {
 		method        Method
 		without, with variant
 	}{
-		{"Pipelined SET with 32 partitions instead of 256", r.Method, variant{r.Build, "set-16"}, variant{r.Build + ",partitions=32", "set-16"}},
+		{
+			"Pipelined SET with 32 partitions instead of 256", r.Method,
+			variant{r.Build, "set-16-cluster"}, variant{r.Build + ",partitions=32", "set-16-cluster"},
+		},
 		{"GET with TLS and RBAC", r.Method, variant{r.Build, "get"}, variant{r.Build + ",secure", "get"}},
 		{"GET of a key with a TTL", r.Method, variant{r.Build, "get"}, variant{r.Build, "get-ttl"}},
 		{"PUT with an `Idempotency-Key`", model, variant{small, "put"}, variant{small, "put-keyed"}},

@@ -23,6 +23,8 @@ type Workload struct {
 	IsDirect      bool // each HTTP request goes to the primary of its key
 	Pipeline      int  // commands that a connection sends at once in the Redis protocol; 0: HTTP
 
+	isAtClusterPort bool // Holdfast orders a pipeline only within each slot, and a failover ends the run with MOVED
+
 	hasTTL     bool // all values expire after an hour
 	isKeyed    bool // each write has an Idempotency-Key
 	isLocal    bool // the keys of a transaction are in one partition
@@ -30,22 +32,24 @@ type Workload struct {
 }
 
 var workloads = map[string]Workload{
-	"put":              {Title: "PUT"},
-	"put-keyed":        {Title: "PUT with an Idempotency-Key", isKeyed: true},
-	"put-ttl":          {Title: "PUT with a TTL", hasTTL: true},
-	"get":              {Title: "GET", IsRead: true},
-	"get-ttl":          {Title: "GET with a TTL", IsRead: true, hasTTL: true},
-	"get-connect":      {Title: "GET with a new connection", IsRead: true, reconnects: true},
-	"txn":              {Title: "Transaction of 2 PUTs, 2 partitions", IsTransaction: true},
-	"txn-local":        {Title: "Transaction of 2 PUTs, 1 partition", IsTransaction: true, isLocal: true},
-	"txn-get":          {Title: "Transaction of 2 GETs, 2 partitions", IsTransaction: true, IsRead: true},
-	"txn-get-local":    {Title: "Transaction of 2 GETs, 1 partition", IsTransaction: true, IsRead: true, isLocal: true},
-	"set":              {Title: "Redis SET", Pipeline: 1},
-	"set-16":           {Title: "Redis SET, pipelines of 16", Pipeline: 16},
-	"set-16-ttl":       {Title: "Redis SET with a TTL, pipelines of 16", Pipeline: 16, hasTTL: true},
-	"redis-get":        {Title: "Redis GET", IsRead: true, Pipeline: 1},
-	"redis-get-16":     {Title: "Redis GET, pipelines of 16", IsRead: true, Pipeline: 16},
-	"redis-get-16-ttl": {Title: "Redis GET with a TTL, pipelines of 16", IsRead: true, Pipeline: 16, hasTTL: true},
+	"put":                  {Title: "PUT"},
+	"put-keyed":            {Title: "PUT with an Idempotency-Key", isKeyed: true},
+	"put-ttl":              {Title: "PUT with a TTL", hasTTL: true},
+	"get":                  {Title: "GET", IsRead: true},
+	"get-ttl":              {Title: "GET with a TTL", IsRead: true, hasTTL: true},
+	"get-connect":          {Title: "GET with a new connection", IsRead: true, reconnects: true},
+	"txn":                  {Title: "Transaction of 2 PUTs, 2 partitions", IsTransaction: true},
+	"txn-local":            {Title: "Transaction of 2 PUTs, 1 partition", IsTransaction: true, isLocal: true},
+	"txn-get":              {Title: "Transaction of 2 GETs, 2 partitions", IsTransaction: true, IsRead: true},
+	"txn-get-local":        {Title: "Transaction of 2 GETs, 1 partition", IsTransaction: true, IsRead: true, isLocal: true},
+	"set":                  {Title: "Redis SET", Pipeline: 1},
+	"set-16":               {Title: "SET, 16 per pipeline, standalone port", Pipeline: 16},
+	"set-16-cluster":       {Title: "SET, 16 per pipeline, cluster port", Pipeline: 16, isAtClusterPort: true},
+	"set-16-ttl":           {Title: "Redis SET with a TTL, pipelines of 16", Pipeline: 16, hasTTL: true},
+	"redis-get":            {Title: "Redis GET", IsRead: true, Pipeline: 1},
+	"redis-get-16":         {Title: "GET, 16 per pipeline, standalone port", IsRead: true, Pipeline: 16},
+	"redis-get-16-cluster": {Title: "GET, 16 per pipeline, cluster port", IsRead: true, Pipeline: 16, isAtClusterPort: true},
+	"redis-get-16-ttl":     {Title: "Redis GET with a TTL, pipelines of 16", IsRead: true, Pipeline: 16, hasTTL: true},
 }
 
 // FindWorkload returns the workload with a name.
