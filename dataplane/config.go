@@ -409,7 +409,7 @@ func (c *Config) sharedSettings() map[string]string {
 		"zone":                   describePresence(c.Zone != ""),
 		"redis-addr":             describePresence(c.RedisAddr != ""),
 		"redis-disable-flush":    describePresence(c.Redis.DisableFlush),
-		"redis-atomic-multi-key": describePresence(c.Redis.AtomicMultiKey),
+		"redis-atomic-multi-key": describePresence(!c.Redis.SplitMultiKey),
 		"redis-max-keys":         strconv.Itoa(c.Redis.MaxKeys),
 		"redis-timeout":          c.Redis.Timeout.String(),
 		"http-idle-timeout":      c.Limits.IdleTimeout.String(),

@@ -135,7 +135,7 @@ func TestRedisAtomicMultiKey(t *testing.T) {
 		c.wantReply(conn, ":19999", append([]string{"EXISTS"}, keys...)...)
 		c.wantReply(conn, ":19999", append([]string{"DEL"}, keys...)...) // a cache's clear()
 		c.wantReply(conn, ":0", "DBSIZE")
-	}, func(c *Config) { c.Redis.AtomicMultiKey = true })
+	})
 }
 
 func redisPairs(n int) string { return " " + strings.Join(mset(numberedKeys(n, 0), "v")[1:], " ") }

@@ -48,6 +48,7 @@ type fakeCluster struct {
 	mu       sync.Mutex
 	values   map[string]value
 	deleted  map[string]uint64 // the sequence of each key's last delete
+	prepared map[entry.TransactionID][]*transaction.Part
 	sequence uint64
 	isFull   bool // each Put gets DiskFull
 	sent     []replica.Operation
@@ -186,10 +187,13 @@ func (f *fakeCluster) apply(op *replica.Operation) replica.Response {
 		a.Format = v.format
 		a.ExpiresIn = v.ttl
 		a.Result.Sequence = v.etag.Sequence
+	case op.Action == replica.Get && f.Map().ClusterVersion < partition.ClusterVersion5: // it has no Absence
 	case op.Action == replica.Get:
 		a.Absence = entry.Absence{IsKnown: true, Lineage: 1, From: f.deleted[string(op.Key)], Until: f.sequence}
 	case f.isFull && op.Action == replica.Put:
 		a.Outcome = replica.DiskFull
+	case op.Action.IsTwoPhase():
+		f.applyPart(op, &a)
 	case op.Action == replica.Transact || op.Action.IsTurn():
 		r := f.transact(op.Transaction)
 		a.Outcome = replica.Decided
@@ -239,6 +243,7 @@ func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
 		return (c.Condition == transaction.HasETag && v.etag != c.ETag) || (c.Condition != transaction.HasETag && !v.meets(&c))
 	})}
 
+	returned := 0
 	var written []value // a rejected transaction writes nothing
 	for i := 0; r.FailedCheck == transaction.NoFailedCheck && i < len(t.Then); i++ {
 		op := &t.Then[i]
@@ -249,6 +254,8 @@ func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
 				return r
 			}
 			written = append(written, v)
+		} else if returned += len(v.data); returned > transaction.MaxBytes {
+			return &transaction.Result{FailedCheck: transaction.NoFailedCheck, Rejection: transaction.TooLarge}
 		} else if v.exists {
 			result.Value = &transaction.Value{Lineage: 1, Sequence: v.etag.Sequence, ExpiresIn: v.ttl, Format: v.format, Data: v.data}
 		}

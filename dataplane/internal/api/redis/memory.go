@@ -222,6 +222,10 @@ func (m *jobMemory) hold(bytes int, limit timeLimit) error {
 	return nil
 }
 
+// dropTo stops counting the values that the job has dropped, so that it holds the given bytes. It keeps the reservation
+// for the values that replace them.
+func (m *jobMemory) dropTo(bytes int) { m.held = bytes }
+
 // holdReply counts a reply of the given size, which may contain the same value many times. The few bytes of framing
 // around a value are free, because readers that had filled the budget would otherwise wait for each other.
 func (m *jobMemory) holdReply(size int, limit timeLimit) error {

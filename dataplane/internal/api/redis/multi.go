@@ -9,8 +9,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
 )
@@ -158,7 +156,7 @@ func (c *conn) watchKeys(keys [][]byte, slot int) error {
 
 	// The versions may be read separately, because EXEC compares all of them at one moment.
 	call := c.newCall()
-	if err := readVersions(c.server, &call, added); err != nil {
+	if err := loadVersions(&call, added); err != nil {
 		return err
 	}
 	c.multi.addWatched(added)
@@ -221,7 +219,7 @@ func areUnchanged(watched []watchedKey, values []*value, limits *jobLimits) (boo
 
 	if len(again) > 0 {
 		call := limits.newCall()
-		if err := readVersions(limits.server, &call, again); err != nil {
+		if err := loadVersions(&call, again); err != nil {
 			return false, err
 		}
 		for i, v := range absent {
@@ -242,53 +240,4 @@ func areUnchanged(watched []watchedKey, values []*value, limits *jobLimits) (boo
 // canCheckAbsence reports whether all primaries know transaction.StayedAbsent. A node without a map commits nothing.
 func canCheckAbsence(m *partition.Map) bool {
 	return m != nil && m.ClusterVersion >= partition.ClusterVersion5
-}
-
-// readVersions reads keys separately and without their data, so that each copy has an ETag or a known absence.
-func readVersions(s *Server, call *request.Call, values []*value) error {
-	l := loader{call: call, memory: &jobMemory{server: s, share: minShare}, needsNoData: true}
-	defer l.memory.release()
-	if err := l.loadSeparately(values); err != nil {
-		return err
-	}
-
-	unknown := slices.DeleteFunc(slices.Clone(values), func(v *value) bool { return !v.lacksVersion() })
-	for chunk := range slices.Chunk(unknown, maxOperations) {
-		if err := inspectVersions(call, chunk); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// inspectVersions asks the primaries for the versions of keys that another node has not found. That is necessary at
-// cluster version 4, where only the response to an Inspect has a sequence that rises with a key's delete (X11).
-func inspectVersions(call *request.Call, values []*value) error {
-	ops := make([]replica.Operation, len(values))
-	for i, v := range values {
-		part := &transaction.Part{CheckIndexes: []int{0}}
-		part.Transaction.Checks = []transaction.Check{{Key: v.key, Condition: transaction.Absent}}
-		ops[i] = replica.Operation{Action: replica.Inspect, Part: part, Transaction: &part.Transaction}
-	}
-	results := make([]request.Result, len(ops))
-	call.Do(ops, results)
-
-	for i, v := range values {
-		failure, response := results[i].Failure, &results[i].Response
-		if failure != nil && failure.Kind != request.KindOutcomeUnknown {
-			return failure
-		}
-		vote, err := transaction.DecodeVote(response.Value)
-		if err != nil { // an Inspect is routed like a write, but changes nothing even if its outcome is unknown
-			return request.NewUnavailable("the primary of a watched key has not responded")
-		}
-
-		lineage, sequence := response.Lineage, response.Result.Sequence
-		if vote.FailedCheck == transaction.NoFailedCheck {
-			v.absence = entry.Absence{IsKnown: true, Lineage: lineage, From: sequence, Until: sequence}
-		} else {
-			v.etag = entry.ETag{Lineage: lineage, Sequence: sequence}
-		}
-	}
-	return nil
 }

@@ -2,7 +2,9 @@ package redis
 
 import (
 	"bytes"
+	"math/bits"
 	"slices"
+	"sync"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -152,30 +154,87 @@ func (l loader) load(values []*value) error {
 
 // loadSeparately reads keys into their copies with one operation each.
 func (l loader) loadSeparately(values []*value) error {
+	_, err := l.loadEach(values)
+	return err
+}
+
+// loadEach is like loadSeparately, and also returns the copy whose read has followed all others, or nil if it knows of
+// none.
+func (l loader) loadEach(values []*value) (latest *value, err error) {
 	for chunk := range slices.Chunk(values, maxOperations) {
-		sizeLimit := l.memory.share
-		if len(values) > 1 && !l.needsNoData {
-			sizeLimit = l.memory.reserveEach(len(chunk))
-		}
-		ops := make([]replica.Operation, len(chunk))
-		results := make([]request.Result, len(chunk))
-		for i, v := range chunk {
-			ops[i] = l.firstRead(v.key)
-			ops[i].MaxValueSize = min(ops[i].MaxValueSize, sizeLimit)
-		}
-
-		l.call.Do(ops, results)
-		if err := l.readOmitted(ops, results); err != nil {
-			return err
-		}
-
-		for i, v := range chunk {
-			if err := l.fill(v, &ops[i], &results[i]); err != nil {
-				return err
-			}
+		if latest, err = l.loadChunk(chunk); err != nil {
+			return nil, err
 		}
 	}
-	return nil
+	return latest, nil
+}
+
+func (l loader) loadChunk(values []*value) (latest *value, err error) {
+	b := newReadBatch(len(values))
+	defer b.release()
+
+	sizeLimit := l.sizeLimit(len(values))
+	for i, v := range values {
+		b.ops[i] = replica.Operation{Action: replica.Get, Key: v.key, MaxValueSize: sizeLimit}
+	}
+	l.call.Do(b.ops, b.results)
+
+	isOmitted := func(r request.Result) bool { return r.Response.OmittedSize > 0 }
+	switch {
+	case len(values) == 1:
+		latest = values[0]
+	case l.needsNoData || !slices.ContainsFunc(b.results, isOmitted): // no value is read again
+		latest = onlyForwarded(values, b.results)
+	}
+
+	if err := l.readOmitted(b.ops, b.results); err != nil {
+		return nil, err
+	}
+	for i, v := range values {
+		if err := l.fill(v, &b.ops[i], &b.results[i]); err != nil {
+			return nil, err
+		}
+	}
+	return latest, nil
+}
+
+// sizeLimit returns the MaxValueSize for the first reads of count keys.
+func (l loader) sizeLimit(count int) int {
+	switch {
+	case l.needsNoData:
+		return request.SizeOnly
+	case count == 1:
+		return l.memory.share
+	}
+	return min(l.memory.share, l.memory.reserveEach(count))
+}
+
+// readBatch contains the arguments of a request.Call.Do.
+type readBatch struct {
+	ops     []replica.Operation
+	results []request.Result
+}
+
+// readBatches contains a pool for each capacity, so that a few reads never hold the lists of many. Pool i is for 2^i
+// reads, up to maxOperations.
+var readBatches [11]sync.Pool
+
+// newReadBatch returns a batch of count zero operations and results.
+func newReadBatch(count int) *readBatch {
+	class := bits.Len(uint(count - 1))
+	b, _ := readBatches[class].Get().(*readBatch)
+	if b == nil {
+		b = &readBatch{ops: make([]replica.Operation, 1<<class), results: make([]request.Result, 1<<class)}
+	}
+	b.ops = b.ops[:count]
+	b.results = b.results[:count]
+	return b
+}
+
+func (b *readBatch) release() {
+	clear(b.ops)
+	clear(b.results)
+	readBatches[bits.Len(uint(len(b.ops)-1))].Put(b)
 }
 
 // readOmitted reserves memory for all values of some reads, and then repeats those whose values were too large. It
@@ -290,10 +349,7 @@ func (l loader) loadTogether(values []*value) error {
 // firstRead returns the operation for the first read of a key. It omits a value for which the job would have to reserve
 // memory.
 func (l loader) firstRead(key []byte) replica.Operation {
-	if l.needsNoData {
-		return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: request.SizeOnly}
-	}
-	return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: l.memory.share}
+	return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: l.sizeLimit(1)}
 }
 
 // fill completes the first read of a key, and stores the value in its copy.

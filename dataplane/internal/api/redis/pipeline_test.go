@@ -29,7 +29,7 @@ func TestOutcomes(t *testing.T) {
 		"full disk":                  {StandalonePort, `SET full 1 -> -OOM ...`, ""},
 		"unknown is never moved":     {ClusterPort, `SET {b}stuck 1 -> -OUTCOMEUNKNOWN ...`, ""},
 		"not applied is moved":       {ClusterPort, `SET {b}unreachable 1 -> -MOVED 3300 n2:16379`, ""},
-		"some keys changed":          {StandalonePort, "SET a 1 -> +OK\n DEL a overloaded -> -OUTCOMEUNKNOWN some keys ...", ""},
+		"some keys changed":          {ClusterPort, "SET b 1 -> +OK\n DEL b overloaded -> -OUTCOMEUNKNOWN some keys ...", ""},
 		"no key changed":             {StandalonePort, `DEL overloaded1 overloaded2 -> -TRYAGAIN ...`, ""},
 		"WAIT after an unknown one":  {StandalonePort, "SET stuck 1 -> -OUTCOMEUNKNOWN ...\n WAIT 1 0 -> :0\n WAITAOF 1 1 0 -> [:0 :0]", ""},
 		"first of writes":            {StandalonePort, "GET overloaded -> -NOTAPPLIED ...\n INCR a -> :1\n GET overloaded2 -> -TRYAGAIN ...", `"a"`},
@@ -96,10 +96,10 @@ func TestOrder(t *testing.T) {
 			steps  time.Duration // this many operations run one after the other
 			script string
 		}{
-			{1, "SET slow1 a -> +OK\n WAIT 1 0 -> :2\n SET slow2 b -> +OK\n PING -> +PONG\n MGET slow3 slow4 -> [nil nil]"},
+			{1, "SET slow1 a -> +OK\n WAIT 1 0 -> :2\n SET slow2 b -> +OK\n PING -> +PONG\n MGET slow3 -> [nil]"},
 			{3, "INCR slow3 -> :1\n INCR slow3 -> :2\n INCR slow4 -> :1\n GET slow3 -> \"2\""},
 			{2, "APPEND slow1 x -> :2\n APPEND slow2 y -> :2"},
-			{3, "SET slow1 c -> +OK\n MGET slow1 slow2 -> [\"c\" \"by\"]\n DEL slow2 -> :1"},
+			{3, "SET slow1 c -> +OK\n MGET slow1 -> [\"c\"]\n DEL slow2 -> :1"},
 			{2, "SET slow5 1 -> +OK\n DBSIZE -> :4\n SET slow6 1 -> +OK"},
 		} {
 			if took := c.pipeline(test.script); took != test.steps*slowTime {

@@ -54,7 +54,7 @@ type Limits struct {
 	Timeout          time.Duration // the time within which every command is answered
 	MaxKeys          int           // the most keys that KEYS may return
 	DisableFlush     bool          // rejects FLUSHDB and FLUSHALL
-	AtomicMultiKey   bool          // makes MGET, DEL and their relatives atomic across slots on the StandalonePort
+	SplitMultiKey    bool          // MGET, DEL and their relatives are not atomic across slots on the StandalonePort
 	MaxConnectionAge time.Duration // how soon a client of the StandalonePort must reconnect; 0 means never
 	ScriptWorkers    int           // the most processes that may run scripts
 	ScriptMemory     int           // the memory limit of each of these processes, in bytes
