@@ -405,11 +405,17 @@ func (c *Config) checkSecurity() error {
 // sizes and rates that depend on the machine.
 func (c *Config) sharedSettings() map[string]string {
 	origins := strings.Join(slices.Sorted(slices.Values(c.AllowedOrigins)), ",")
+	pipelineOrder := "connection"
+	if c.Redis.OrderBySlot {
+		pipelineOrder = "slot"
+	}
+
 	return map[string]string{
 		"zone":                   describePresence(c.Zone != ""),
 		"redis-addr":             describePresence(c.RedisAddr != ""),
 		"redis-disable-flush":    describePresence(c.Redis.DisableFlush),
 		"redis-atomic-multi-key": describePresence(!c.Redis.SplitMultiKey),
+		"redis-pipeline-order":   pipelineOrder,
 		"redis-max-keys":         strconv.Itoa(c.Redis.MaxKeys),
 		"redis-timeout":          c.Redis.Timeout.String(),
 		"http-idle-timeout":      c.Limits.IdleTimeout.String(),

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
@@ -93,7 +94,7 @@ func storedValues(t *testing.T, words []string) []value {
 		}
 		values = append(values, value{exists: true, data: v.data, format: v.format})
 	}
-	return append(values, value{exists: true, data: []byte("1"), ttl: releasingTTL})
+	return append(values, value{exists: true, data: []byte("1"), ttl: time.Minute})
 }
 
 func parseExample(args [][]byte) (plan, error) {
@@ -105,8 +106,7 @@ func parseExample(args [][]byte) (plan, error) {
 	if err != nil {
 		return plan{}, err
 	}
-	p, err := cmd.parse(invocation{args: args, maxValue: 8 << 20}, keys)
-	return p.ordered(cmd.flags & locking), err
+	return cmd.parse(invocation{args: args, maxValue: 8 << 20}, keys)
 }
 
 // trials yields each valid variant on each stored value: once in all its keys, and once only in the first.
@@ -212,42 +212,5 @@ func TestCommandsDeclareTheirMemory(t *testing.T) {
 				break
 			}
 		}
-	}
-}
-
-// unorderedCommands behave like the operations of a lock, but at least some of their forms keep no order in a pipeline.
-// "Locks" in docs/use/redis.md tells users what they can rely on.
-var unorderedCommands = []string{
-	"hset", "zadd", // pipelines fill many collections at once, and a lock uses HSETNX or the option NX
-	"lpop", "rpop", "lmpop", "lrem", "ltrim", // pipelines consume and trim many queues at once
-	"expire", "pexpire", "persist", // only a short TTL releases a lock
-}
-
-// A command can acquire a lock if only the first of two equal calls takes effect, and the replies tell the callers
-// apart. It can release a lock if it deletes a key.
-func TestCommandsDeclareTheirLockOrder(t *testing.T) {
-	t.Parallel()
-	unused := slices.Clone(unorderedCommands)
-	for cmd, examples := range examples(t) {
-		for tr := range trials(t, examples) {
-			existed := tr.values[0].exists
-			first, hasChanged := tr.run()
-			second, hasChangedAgain := tr.run()
-			repliesDiffer := !second.IsError() && !bytes.Equal(first.Append(nil, 3), second.Append(nil, 3))
-			hasWinner := hasChanged && !hasChangedAgain && repliesDiffer
-			deletes := existed && !tr.values[0].exists
-			if tr.order != 0 || (!hasWinner && !deletes) {
-				continue
-			}
-
-			unused = slices.DeleteFunc(unused, func(name string) bool { return name == cmd.name })
-			if !slices.Contains(unorderedCommands, cmd.name) {
-				t.Errorf("%s can acquire or release a lock; give it the flag acquires or releases, or both", tr.text)
-			}
-			break
-		}
-	}
-	for _, name := range unused {
-		t.Errorf("%s needs no entry in unorderedCommands", name)
 	}
 }

@@ -29,6 +29,8 @@ const (
 	maxGatherBytes = 2 << 20
 	// maxGatherWait limits the sum of those waits.
 	maxGatherWait = 5 * time.Millisecond
+	// failurePause is the pause in the input that ends a failed pipeline.
+	failurePause = time.Millisecond
 	// busyNodeBytes is the request memory of all clients above which no pipeline waits.
 	busyNodeBytes = 4 * maxGatherBytes
 )
@@ -157,6 +159,10 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 
 	c.pipeline.run()
+	if n := c.readAfterFailure(b); n > 0 {
+		return n, nil
+	}
+
 	c.output.flush()
 	if !c.reader.IsInsideCommand() && c.backlog.isEmpty() {
 		c.endClientPipeline()
@@ -173,6 +179,7 @@ func (c *conn) Read(b []byte) (int, error) {
 // ended when all of them have their replies and none is partly received, so they must not affect the next one.
 func (c *conn) endClientPipeline() {
 	c.pipeline.hasFailed = false
+	c.pipeline.failureWaited = 0
 	c.pipeline.moved = nil
 	c.timeWaited = 0
 }
@@ -215,9 +222,12 @@ func (c *conn) shouldGather() bool {
 		return false
 	}
 
-	requests := c.server.requests
-	isBusy := requests.RequestMemory.InUse() > min(requests.Limits.RequestMemory/4, busyNodeBytes)
-	return !isBusy && c.memory.needed() < maxGatherBytes
+	return !c.server.isBusy() && c.memory.needed() < maxGatherBytes
+}
+
+// isBusy reports whether the node has no request memory to spare for longer rounds.
+func (s *Server) isBusy() bool {
+	return s.requests.RequestMemory.InUse() > min(s.requests.Limits.RequestMemory/4, busyNodeBytes)
 }
 
 // readMore reads the rest of a pipeline that is longer than the read buffer. It returns 0 if the commands should run
@@ -227,9 +237,24 @@ func (c *conn) readMore(b []byte) int {
 		return 0
 	}
 
+	r := c.pipeline.round
+	return c.readWithin(b, maxGatherWait-r.waited, &r.waited)
+}
+
+// readAfterFailure reads what the client has sent before it could learn of a failure. Those commands must be rejected
+// too, even if the read buffer happened to end between two of them.
+func (c *conn) readAfterFailure(b []byte) int {
 	p := &c.pipeline
+	if !p.hasFailed || c.reader.IsInsideCommand() || p.failureWaited >= maxGatherWait {
+		return 0
+	}
+	return c.readWithin(b, failurePause, &p.failureWaited)
+}
+
+// readWithin returns 0 unless input arrives within a timeout. It adds the time that it has waited to *waited.
+func (c *conn) readWithin(b []byte, timeout time.Duration, waited *time.Duration) int {
 	began := time.Now()
-	if c.socket.SetReadDeadline(began.Add(maxGatherWait-p.round.waited)) != nil {
+	if c.socket.SetReadDeadline(began.Add(timeout)) != nil {
 		return 0
 	}
 	if c.isStopped.Load() || c.isClosing { // the new deadline may have replaced the one that stopReading set
@@ -245,7 +270,7 @@ func (c *conn) readMore(b []byte) int {
 		n, _ = c.socket.Read(b) // any error other than a timeout recurs in the next read
 		return n
 	})
-	p.round.waited += time.Since(began)
+	*waited += time.Since(began)
 	return n
 }
 

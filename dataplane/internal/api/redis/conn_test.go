@@ -83,7 +83,7 @@ func TestCloseAbandonsCommands(t *testing.T) {
 		if time.Since(began) > closeGrace+2*lingerTime {
 			t.Errorf("Close took %v", time.Since(began))
 		}
-		c.wantEnd(":1", "-TRYAGAIN ...", "-TRYAGAIN ...", "-TRYAGAIN ...", "-OUTCOMEUNKNOWN ...", "-TRYAGAIN ...")
+		c.wantEnd(":1", ":2", ":3", ":4", "-OUTCOMEUNKNOWN ...", "-TRYAGAIN ...")
 		d.wantEnd(":1", "+OK", ":2", "+OK", ":3", "+OK", ":4", "+OK", "-OUTCOMEUNKNOWN ...")
 	})
 }

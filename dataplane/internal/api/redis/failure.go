@@ -73,9 +73,17 @@ var errorCodes = map[request.Kind]string{
 	request.KindDiskFull:         "OOM ",
 }
 
-// errorReply returns the reply for a failed command, whose keys are in slot. For a retryable error, it chooses the
-// reply that makes clients retry safely.
+// errorReply returns the reply for a failed command, whose keys are in slot. If the client may retry the command, the
+// later ones of its pipeline are rejected.
 func (c *conn) errorReply(err error, slot int) resp.Reply {
+	if isRetryable(err) && !c.isCompletingExec() {
+		c.pipeline.rejectLaterCommands()
+	}
+	return c.safeReply(err, slot)
+}
+
+// safeReply returns the reply for an error. For a retryable one, it chooses the reply that makes clients retry safely.
+func (c *conn) safeReply(err error, slot int) resp.Reply {
 	c.countUnsupported(err)
 	if c.client.session.IsSubject() {
 		err = withoutReason(err)
@@ -89,7 +97,6 @@ func (c *conn) errorReply(err error, slot int) resp.Reply {
 			"send it outside MULTI")
 	}
 
-	c.pipeline.hasFailed = true
 	if c.server.requests.ServesNoKey() {
 		c.stopReading() // a retry on this connection would fail too
 	}

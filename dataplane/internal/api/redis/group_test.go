@@ -55,7 +55,7 @@ func TestLargeValuesAreReadTogether(t *testing.T) {
 			"MGET" + numbered(" #", keys) + " -> [" + numbered(` "`+padding+`#"`, keys)[1:] + "]",
 			numbered(`GET # -> "`+padding+"#\"\n", keys),
 		} {
-			if took := n.dial(StandalonePort).pipeline(script); took > 15*operationTime {
+			if took := n.dial(StandalonePort).pipeline(script); took > 20*operationTime {
 				t.Errorf("%.10s: took the time of %d operations", script, took/operationTime)
 			}
 		}

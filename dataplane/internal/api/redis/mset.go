@@ -1,8 +1,6 @@
 package redis
 
 import (
-	"sync"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
@@ -14,50 +12,12 @@ import (
 // msetQueue names the queue of overlapping MSETs. It is not the keySet of any command, because no key is empty.
 const msetQueue keySet = "\x00"
 
-// keysInUse counts the running and waiting MSETs for each key. It is safe for concurrent use.
-type keysInUse struct {
-	mu     sync.Mutex
-	counts map[string]int // guarded by mu
-}
-
-// add counts the keys of writes, and reports whether one was in use.
-func (k *keysInUse) add(writes []transaction.Op) (overlaps bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-
-	if k.counts == nil {
-		k.counts = map[string]int{}
-	}
-	for i := range writes {
-		count := k.counts[string(writes[i].Key)]
-		overlaps = overlaps || count > 0
-		k.counts[string(writes[i].Key)] = count + 1
-	}
-	return overlaps
-}
-
-func (k *keysInUse) remove(writes []transaction.Op) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-
-	for i := range writes {
-		if key := string(writes[i].Key); k.counts[key] > 1 {
-			k.counts[key]--
-		} else {
-			delete(k.counts, key)
-		}
-	}
-
-	if len(k.counts) == 0 { // a map keeps the memory of its largest size
-		k.counts = nil
-	}
-}
-
 // runMSetAcrossSlots runs an MSET, together with the others on this node if it shares a key with one of them.
 func (a *attempt) runMSetAcrossSlots() {
 	s := a.server
-	overlaps := s.msets.add(a.job.write.Then)
-	defer s.msets.remove(a.job.write.Then)
+	keys := hashesOf(a.job.keys)
+	overlaps := s.msets.add(keys)
+	defer s.msets.remove(keys)
 
 	// An MSET with an unavailable key stays out of the queue, because it would make the others fail.
 	if !overlaps || !s.requests.MayTryTurn(a.job.keys) {

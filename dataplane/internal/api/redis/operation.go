@@ -335,15 +335,20 @@ func (l loader) loadTogether(values []*value) error {
 	}
 
 	for i, v := range values {
-		if found := result.Operations[i].Value; found != nil {
-			v.exists = true
-			v.data = slices.Clip(found.Data)
-			v.format = found.Format
-			v.ttl = found.ExpiresIn
-			v.etag = entry.ETag{Lineage: found.Lineage, Sequence: found.Sequence}
-		}
+		v.setFromGet(&result.Operations[i])
 	}
 	return nil
+}
+
+// setFromGet fills an empty copy with the result of a transaction's Get.
+func (v *value) setFromGet(result *transaction.OperationResult) {
+	if found := result.Value; found != nil {
+		v.exists = true
+		v.data = slices.Clip(found.Data)
+		v.format = found.Format
+		v.ttl = found.ExpiresIn
+		v.etag = entry.ETag{Lineage: found.Lineage, Sequence: found.Sequence}
+	}
 }
 
 // firstRead returns the operation for the first read of a key. It omits a value for which the job would have to reserve

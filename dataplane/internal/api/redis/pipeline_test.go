@@ -11,7 +11,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-const timeout = 2900 * time.Millisecond
+// timeout is the time within which a client gets the reply to a failed command.
+const timeout = defaultTimeout + failurePause
 
 // Each script is one pipeline at a new node, and gets all its replies within the timeout.
 func TestOutcomes(t *testing.T) {
@@ -32,9 +33,14 @@ func TestOutcomes(t *testing.T) {
 		"some keys changed":          {ClusterPort, "SET b 1 -> +OK\n DEL b overloaded -> -OUTCOMEUNKNOWN some keys ...", ""},
 		"no key changed":             {StandalonePort, `DEL overloaded1 overloaded2 -> -TRYAGAIN ...`, ""},
 		"WAIT after an unknown one":  {StandalonePort, "SET stuck 1 -> -OUTCOMEUNKNOWN ...\n WAIT 1 0 -> :0\n WAITAOF 1 1 0 -> [:0 :0]", ""},
-		"first of writes":            {StandalonePort, "GET overloaded -> -NOTAPPLIED ...\n INCR a -> :1\n GET overloaded2 -> -TRYAGAIN ...", `"a"`},
+		"first of writes":            {StandalonePort, "GET overloaded -> -NOTAPPLIED ...\n INCR a -> -TRYAGAIN an earlier command ...", ""},
 		"first of reads":             {StandalonePort, "GET overloaded -> -TRYAGAIN ...\n GET a -> nil", ""},
-		"later waves": {StandalonePort, `
+		"reads after a failed read": {StandalonePort, `
+			GET overloaded -> -NOTAPPLIED ...
+			GET a          -> nil
+			SET a 1        -> -TRYAGAIN an earlier command ...
+			GET a          -> -TRYAGAIN an earlier command ...`, ""},
+		"later commands": {StandalonePort, `
 			SET a 1      -> +OK
 			SET stuck 1  -> -OUTCOMEUNKNOWN ...
 			SET stuck 2  -> -TRYAGAIN an earlier command ...
@@ -88,25 +94,32 @@ func TestAttemptsHaveOneRequestID(t *testing.T) {
 	})
 }
 
-func TestOrder(t *testing.T) {
+func TestOperationsInSequence(t *testing.T) {
 	t.Parallel()
-	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		c := n.dial(StandalonePort)
-		for _, test := range []struct {
-			steps  time.Duration // this many operations run one after the other
-			script string
-		}{
-			{1, "SET slow1 a -> +OK\n WAIT 1 0 -> :2\n SET slow2 b -> +OK\n PING -> +PONG\n MGET slow3 -> [nil]"},
-			{3, "INCR slow3 -> :1\n INCR slow3 -> :2\n INCR slow4 -> :1\n GET slow3 -> \"2\""},
-			{2, "APPEND slow1 x -> :2\n APPEND slow2 y -> :2"},
-			{3, "SET slow1 c -> +OK\n MGET slow1 -> [\"c\"]\n DEL slow2 -> :1"},
-			{2, "SET slow5 1 -> +OK\n DBSIZE -> :4\n SET slow6 1 -> +OK"},
-		} {
-			if took := c.pipeline(test.script); took != test.steps*slowTime {
-				t.Errorf("%s: took %v, want %v", test.script, took, test.steps*slowTime)
+	for _, isBySlot := range []bool{false, true} {
+		withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+			n.server.limits.OrderBySlot = isBySlot
+			c := n.dial(StandalonePort)
+			for _, test := range []struct {
+				inOrder, bySlot time.Duration // this many operations run one after the other
+				script          string
+			}{
+				{2, 1, "SET slow1 a -> +OK\n WAIT 1 0 -> :2\n SET slow2 b -> +OK\n PING -> +PONG"},
+				{4, 3, "INCR slow3 -> :1\n INCR slow3 -> :2\n INCR slow4 -> :1\n GET slow3 -> \"2\""},
+				{4, 2, "APPEND slow1 x -> :2\n APPEND slow2 y -> :2"},
+				{1, 1, "SET {a}slow1 1 -> +OK\n SET {a}slow2 1 -> +OK"},
+				{2, 2, "SET slow5 1 -> +OK\n DBSIZE -> :7\n SET slow6 1 -> +OK"},
+			} {
+				want := test.inOrder
+				if isBySlot {
+					want = test.bySlot
+				}
+				if got := c.pipeline(test.script) / slowTime; got != want {
+					t.Errorf("%s, order by slot %v: got %d operations, want %d", test.script, isBySlot, got, want)
+				}
 			}
-		}
-	})
+		})
+	}
 }
 
 // A client that hears nothing for 2 s retries its pipeline.

@@ -3,124 +3,121 @@ package redis
 import (
 	"bytes"
 	"fmt"
-	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 )
 
-// parseSteps parses steps such as "hset a; del a b", each of which is a kind and its keys.
-func parseSteps(text string) (steps []step) {
-	kinds := map[string]step{
-		"ping":      {},
-		"set":       {},
-		"get":       {order: observes},
-		"setnx":     {order: acquires},
-		"del":       {order: releases},
-		"hset":      {canLead: true},
-		"hdel":      {canLead: true, order: releases},
-		"eval":      {canLead: true, order: acquires},
-		"eval-read": {canLead: true, order: acquires, hasOnlyRead: true},
-	}
+// fixedView is a node at which keys are down or crowded according to their names.
+type fixedView struct{}
 
-	for command := range strings.SplitSeq(text, ";") {
-		words := bytes.Fields([]byte(command))
-		st := kinds[string(words[0])]
-		st.keys = words[1:]
-		steps = append(steps, st)
+func (fixedView) competitors(key []byte) int {
+	switch {
+	case bytes.Contains(key, []byte("crowded")):
+		return 50
+	case bytes.Contains(key, []byte("shared")):
+		return 1
+	}
+	return 0
+}
+
+func (fixedView) isAvailable(keys [][]byte) bool {
+	return !slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Contains(key, []byte("down")) })
+}
+
+// parseSteps parses commands that semicolons separate.
+func parseSteps(t *testing.T, commands string) (steps []step) {
+	t.Helper()
+	p := pipeline{conn: &conn{}}
+	isUsed := map[string]bool{}
+	for command := range strings.SplitSeq(strings.TrimSuffix(commands, ";"), ";") {
+		plan, err := parseExample(bytes.Fields([]byte(command)))
+		noError(t, err)
+		steps = append(steps, p.stepOf(&job{plan: plan, slot: slotOf(plan.keys)}, isUsed[string(plan.keys[0])]))
+		for _, key := range plan.keys {
+			isUsed[string(key)] = true
+		}
 	}
 	return steps
 }
 
-// describeSchedule lists the indexes of the steps, with "|" between waves and ">" within a chain.
-func describeSchedule(s schedule) string {
-	waves := make([]string, s.waves)
-	for i, at := range s.positions {
-		if at.wave == 0 || at.previous != noStep {
-			continue
-		}
-		waves[at.wave-1] += fmt.Sprint(" ", i)
-		for next := at.next; next != noStep; next = s.positions[next].next {
-			waves[at.wave-1] += fmt.Sprint(">", next)
-		}
+// describeBatches lists the length of each batch of one lane. The letters r, c and t mark reads, chains and
+// transactions.
+func describeBatches(steps []step) string {
+	s := scheduler{steps: steps, node: fixedView{}}
+	var rest lane
+	for i := range steps {
+		rest = append(rest, i)
 	}
-	return strings.TrimSpace(strings.Join(waves, " |"))
+
+	var batches []string
+	for len(rest) > 0 {
+		batch, kind := s.firstBatch(rest)
+		letter := map[batchKind]string{onlyReads: "r", sameKeys: "c", inTransaction: "t"}[kind]
+		batches = append(batches, fmt.Sprint(len(batch), letter))
+		rest = rest[len(batch):]
+	}
+	return strings.Join(batches, " ")
 }
 
-func TestSchedule(t *testing.T) {
+func TestBatches(t *testing.T) {
 	t.Parallel()
-	var reused schedule
-	for _, test := range []struct{ name, steps, want string }{
-		{"different keys run together", "set a; get b; hset c", "0 1 2"},
-		{"a step without keys has no wave", "ping; del a; ping", "1"},
-		{"one key keeps its order", "set a; get a; set a; set b", "0 3 | 1 | 2"},
-		{"a step waits for each of its keys", "set a; set b; set b; get a b", "0 1 | 2 | 3"},
+	const fourWrites = "SET w 1; SET x 1; INCR y; HSET z f 1;"
+	for _, test := range []struct{ name, commands, want string }{
+		{"reads run together", "GET a; MGET b c; TTL a", "3r"},
+		{"scripts that only read need copies", "GET a; EVAL_RO x 1 b", "2t"},
+		{"three commits are as fast as a transaction", "SET a 1; GET x; SET b 1; SET c 1", "1 1 1 1"},
+		{"four commits are slower", fourWrites, "4t"},
+		{"a command across slots counts three times", "MSET a 1 b 1; SET c 1", "2t"},
+		{"one slot needs one commit", "SET {a}1 1; INCR {a}2; SET b 1", "2t 1"},
+		{"a chain counts once", "HSET a f 1; HSET a g 1; HSET a h 1; HSET a i 1; SET b 1", "4c 1"},
+		{"outer reads take no locks", "GET a; GET b; SET c 1; GET d;" + fourWrites + "GET e; GET f", "2r 6t 2r"},
+		{"a key in an outage runs alone", fourWrites + "SET down 1; SET a 1", "4t 1 1"},
 
-		{"a release follows everything", "set a; get a; del lock", "0 | 1 | 2"},
-		{"a release follows a release", "del a; del lock", "0 | 1"},
-		{"later steps may overtake a release", "set a; del lock; set b; get c", "0 2 3 | 1"},
-		{"a read follows an acquisition", "setnx lock; get a", "0 | 1"},
-		{"a read follows the latest acquisition", "set a; setnx a; setnx b; get c", "0 2 | 1 | 3"},
-		{"a write does not follow an acquisition", "setnx lock; set a; setnx b", "0 1 2"},
+		{"a crowded key runs alone", fourWrites + "INCR crowded; SET a 1", "4t 1 1"},
+		{"so does its read", fourWrites + "GET crowded; SET a 1", "4t 1 1"},
+		{"one competitor is no crowd", fourWrites + "INCR shared; SET a 1", "6t"},
+		{"puts in one slot conflict with nothing", "SET {a}crowded 1; SET {a}2 1", "2t"},
 
-		{"any step joins a leader", "hset a; get a; set a; del a", "0>1>2>3"},
-		{"chains run side by side", "hset a; hset b; hset a; hset b", "0>2 1>3"},
-		{"a chain may begin in a later wave", "set a; hset a; set a", "0 | 1>2"},
-		{"the order of the keys does not matter", "hset a b; hset b a a", "0>1"},
-		{"a chain needs exactly the same keys", "hset a b; hset a", "0 | 1"},
-		{"a step for one of the keys ends a chain", "hset a b; set b; hset a b", "0 | 1 | 2"},
-		{"a release cannot join beside another chain", "hset lock; set a; hdel lock", "0 1 | 2"},
-		{"a read cannot join beside an acquisition", "hset a; setnx lock; get a", "0 1 | 2"},
-		{"a read joins its own acquisition", "eval a; set b; get a", "0>2 1"},
+		{"watches see the first plain write", "SET a 1; SET a 2; SET a 3; INCR a", "1 3c"},
+		{"also among other keys", "SET a 1;" + fourWrites + "SET a 2; SET b 1; SET c 1; SET d 1", "5t 4t"},
+		{"and a value before its deletion", "HSET a f 1;" + fourWrites + "DEL a", "5t 1"},
+		{"and each command with other keys", "MSET {a}1 1 {a}2 1; RENAME {a}1 {a}3; RENAME {a}3 {a}4", "1 1 1"},
+		{"and different scripts", "EVAL lock 1 a;" + fourWrites + "EVAL unlock 1 a", "5t 1"},
+		{"a script may repeat", "EVAL limit 1 a;" + fourWrites + "EVAL limit 1 a", "6t"},
+		{"a read hides nothing", "SET a 1; GET a;" + fourWrites, "6t"},
+		{"a counter is no exception", "INCR a;" + fourWrites + "INCR a", "5t 1"},
+		{"unless the round is long", "INCR a;" + numbered("SET b# 1;", 30) + "INCR a", "32t"},
+		{"a counter precedes its TTL", "INCR a; EXPIRE a 60", "1 1"},
+		{"unless there are many", numbered("INCR a#; EXPIRE a# 60;", 6), "12t"},
+		{"a collection shares its commit with its TTL", "HSET a f 1; EXPIRE a 60", "2c"},
+		{"many collections are replaced at once", numbered("DEL a#; RPUSH a# x; EXPIRE a# 60;", 6), "18t"},
 
-		{"unknown scripts run together", "eval a; eval b", "0 1"},
-		{"reading scripts wait, but not for each other", "eval lock; eval-read a; eval-read b", "0 | 1 2"},
-
-		{"the example of the design", "setnx lock; set seen; get stock; hset cart; hset cart; del lock", "0 1 3>4 | 2 | 5"},
+		{"a transaction has limited keys", numbered("MSET"+numbered(" @# 1", 400)+";", 1) +
+			strings.ReplaceAll("MSET"+numbered(" @# 1", 400)+";", "@", "b") +
+			strings.ReplaceAll("MSET"+numbered(" @# 1", 400)+";", "@", "c"), "2t 1"},
 	} {
-		steps := parseSteps(test.steps)
-		reused = scheduleOf(steps, reused)
-		for _, s := range []schedule{scheduleOf(steps, schedule{}), reused} {
-			if got := describeSchedule(s); got != test.want {
-				t.Errorf("%s: got %q for %q, want %q", test.name, got, test.steps, test.want)
-			}
+		if got := describeBatches(parseSteps(t, test.commands)); got != test.want {
+			t.Errorf("%s: got the batches %q, want %q", test.name, got, test.want)
 		}
 	}
 }
 
-func TestLengthOfMergedRun(t *testing.T) {
+func TestSlotLanes(t *testing.T) {
 	t.Parallel()
-	s := scheduleOf(parseSteps("del a; del b; del c; del d; del e; del f; set g; del h; set i"), schedule{})
-	ends := s.mergeEnds([]int{0, 1, 2, 3, 4, 5, 6, 7, 8})
-	for limit, want := range map[int]int{0: 0, 5: 0, 6: 6, 7: 6, 8: 8, 9: 8} {
-		if got := worthMerging(ends, limit); got != want {
-			t.Errorf("got %d of the first %d jobs, want %d", got, limit, want)
+	var s slotLanes
+	for _, test := range []struct{ name, keys, want string }{
+		{"each slot has a lane", "a; b; {a}2; c; b", "[[0 2] [1 4] [3]]"},
+		{"several slots can share a lane", "a b; b; c; a d; d", "[[0 1 3 4] [2]]"},
+		{"a step after two lanes waits, and so do its slots", "a; b; a b c; a; c; d", "[[0] [1] [5]]"},
+		{"a waiting slot holds up the others of a step", "a; b; a b; d a; d", "[[0] [1]]"},
+	} {
+		s.reset()
+		for i, keys := range strings.Split(test.keys, ";") {
+			s.add(i, bytes.Fields([]byte(keys)))
 		}
-	}
-}
-
-func TestChainsKeepOrderOfLocks(t *testing.T) {
-	t.Parallel()
-	for seed := range uint64(2000) {
-		random := rand.New(rand.NewPCG(seed, 0))
-		keys := 1 + random.IntN(3)
-		steps := make([]step, 10)
-		for i := range steps {
-			order := []flags{0, observes, acquires, releases, locking}[random.IntN(5)]
-			steps[i] = step{keys: [][]byte{fmt.Append(nil, random.IntN(keys))}, order: order, canLead: true}
-		}
-
-		s := scheduleOf(steps, schedule{})
-		for later, at := range s.positions {
-			order := steps[later].order
-			for i, earlier := range s.positions[:later] {
-				mustFollow := order&releases != 0 || (order&observes != 0 && steps[i].order&acquires != 0)
-				if mustFollow && earlier.wave >= at.wave && earlier.chain != at.chain {
-					t.Fatalf("seed %d: job %d overtakes job %d", seed, later, i)
-				}
-			}
-		}
-		if keys == 1 && s.waves != 1 {
-			t.Fatalf("seed %d: got %d waves for one key, want one shared commit", seed, s.waves)
+		if got := fmt.Sprint(s.lanes); got != test.want {
+			t.Errorf("%s: got the lanes %s, want %s", test.name, got, test.want)
 		}
 	}
 }

@@ -55,6 +55,7 @@ type Limits struct {
 	MaxKeys          int           // the most keys that KEYS may return
 	DisableFlush     bool          // rejects FLUSHDB and FLUSHALL
 	SplitMultiKey    bool          // MGET, DEL and their relatives are not atomic across slots on the StandalonePort
+	OrderBySlot      bool          // lets the StandalonePort keep the order of a pipeline only within each slot
 	MaxConnectionAge time.Duration // how soon a client of the StandalonePort must reconnect; 0 means never
 	ScriptWorkers    int           // the most processes that may run scripts
 	ScriptMemory     int           // the memory limit of each of these processes, in bytes
@@ -129,8 +130,9 @@ type Server struct {
 	cursors        cursors
 	queues         queues
 	conflicts      conflicts // other clients have recently changed these keys between a job's read and its write
-	busyKeys       conflicts // a recent merge has found these keys in use: see merged_run.go
 	msets          keysInUse
+	pipelines      keysInUse // the keys of the pipelines that want to commit a batch as one transaction
+	outage         atomic.Pointer[outage]
 	newestMap      mapAge
 	httpWarnings   rate.Sometimes // limits the warnings about HTTP requests
 	unreadWarnings rate.Sometimes // limits the warnings about clients that do not read
