@@ -2,13 +2,17 @@ package dataplane
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // In these commands, @ stands for the name of a lock, and # for a new value. Semicolons separate commands.
@@ -122,7 +126,7 @@ func TestRedisLocksProtectDataThroughFaults(t *testing.T) {
 				var faults sync.WaitGroup
 				faults.Go(func() { c.delayCutAndFailOver(timeout) })
 
-				// Two clients hold many locks, so their releases are merged. The others compete for one lock at a
+				// Two clients hold many locks, so their commands run as transactions. The others compete for one lock at a
 				// time. The names change, because a lock stays held after an error.
 				c.loadRedis(5, 3600*time.Millisecond, func(client int, conn *redistest.Conn) error {
 					var names []string
@@ -149,4 +153,105 @@ func TestRedisLocksProtectDataThroughFaults(t *testing.T) {
 			}, func(c *Config) { c.Redis.Timeout = timeout })
 		})
 	}
+}
+
+// A writer gives its keys the next number, from the first key to the last. A reader that goes the other way therefore
+// never sees a number fall, whichever commands have failed.
+func TestRedisPipelinesKeepOrderThroughFaults(t *testing.T) {
+	const timeout = 500 * time.Millisecond
+	withRedisCluster(t, func(t *testing.T, c *testCluster) {
+		var faults sync.WaitGroup
+		faults.Go(func() { c.delayCutAndFailOver(timeout) })
+
+		lengths := []int{2, 3, 12} // one writer for each; only the last one commits transactions
+		numbers := make([]int, len(lengths))
+		calls := c.loadRedis(3*len(lengths), 3600*time.Millisecond, func(client int, conn *redistest.Conn) error {
+			writer := client / 3
+			if client%3 != writer {
+				<-time.After(2 * time.Millisecond)
+				return readBackwards(conn, writer, lengths[writer])
+			}
+
+			numbers[writer]++
+			var commands []string
+			for i := range lengths[writer] {
+				command := anyOf([]string{"SET", "GETSET"})
+				commands = append(commands, fmt.Sprintf("%s key%d-%d %d", command, writer, i, numbers[writer]))
+			}
+			_, err := pipelineReplies(conn, commands)
+			return err
+		})
+		faults.Wait()
+
+		if slices.Min(calls) < 10 {
+			t.Errorf("got %v pipelines, want at least 10 of each client", calls)
+		}
+	}, func(c *Config) { c.Redis.Timeout = timeout })
+}
+
+// readBackwards reads a writer's keys from the last to the first in one pipeline, and checks that no number falls.
+func readBackwards(conn *redistest.Conn, writer, keys int) error {
+	var commands []string
+	for i := keys - 1; i >= 0; i-- {
+		commands = append(commands, fmt.Sprintf("GET key%d-%d", writer, i))
+	}
+	replies, err := pipelineReplies(conn, commands)
+	if err != nil {
+		return err
+	}
+
+	highest := 0
+	for _, reply := range replies {
+		if reply.Code() != "" {
+			continue
+		}
+		number, _ := strconv.Atoi(reply.Text) // a missing key has 0
+		if number < highest {
+			return fmt.Errorf("%v: got %v, want no number below an earlier one", commands, replies)
+		}
+		highest = number
+	}
+	return nil
+}
+
+// Pipelines with common counters compete as transactions, or leave those keys out. Either way, each increment counts.
+func TestRedisPipelinesCountSharedKeysOnce(t *testing.T) {
+	withRedisCluster(t, func(t *testing.T, c *testCluster) {
+		calls := c.loadRedis(12, 500*time.Millisecond, func(client int, conn *redistest.Conn) error {
+			if client < 3 {
+				return conn.Run("INCR shared -> :...")
+			}
+			script := ""
+			for i := range 2 + client {
+				script += fmt.Sprintf("INCR own%d-%d -> :...\n", client, i)
+			}
+			return conn.RunPipeline(script + "INCR shared -> :...\n GET shared -> \"...\n INCR last -> :...")
+		})
+
+		if slices.Min(calls) < 3 {
+			t.Errorf("got %v calls, want progress of each client", calls)
+		}
+		c.runRedis(c.dialRedis("n1"), fmt.Sprintf(`MGET shared last -> ["%d" "%d"]`, sumOfCalls(calls), sumOfCalls(calls[3:])))
+	})
+}
+
+func TestRedisPipelineShowsItsChangesToWatches(t *testing.T) {
+	withRedisCluster(t, func(t *testing.T, c *testCluster) {
+		w := startWatch(t, c.node("n2"), "")
+		w.awaitKeys(0, 0)
+
+		want := map[string]int{"key-set": 2, "key-deleted": 2, "key-hash": 2, "key-counter": 3}
+		others := ";SET a 1;SET b 1;SET c 1;SET d 1;"
+		commands := strings.Split("SET key-set 1;SET key-deleted 1;HSET key-hash f 1;INCR key-counter"+others+
+			"SET key-set 2;INCR key-counter"+";SET e 1;SET f 1;SET g 1;"+"DEL key-deleted;HDEL key-hash f;DEL key-counter", ";")
+		if _, err := pipelineReplies(c.dialRedis("n1"), commands); err != nil {
+			t.Fatal(err)
+		}
+
+		waittest.Eventually(t, fmt.Sprint("a watch with the changes ", want), func() bool {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			return maps.Equal(w.changes, want)
+		})
+	})
 }
