@@ -219,7 +219,9 @@ func (t *continuousTest) underLoad(ctx context.Context, do func(context.Context)
 		load.Go(func() error { return t.runTeller(ctx, t.workload, firstTeller+i, seed) })
 	}
 	load.Go(func() error { return workload.NewSeveralKeys(t.workload, firstSeveralKeys, seed).Run(ctx) })
-	load.Go(func() error { return t.workload.RunRedisClient(ctx, firstRedis, seed) })
+	for i := range 2 { // one client for each port
+		load.Go(func() error { return t.workload.RunRedisClient(ctx, firstRedis+i, seed) })
+	}
 	load.Go(func() error { return t.numbers.run(ctx, t.nemesis) })
 
 	err := do(ctx)

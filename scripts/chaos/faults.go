@@ -29,7 +29,7 @@ type faultsCommand struct {
 	Clients    int           `default:"24" help:"Clients, each with one request at a time."`
 	Readers    int           `default:"1" help:"Further clients for each node, which only read there, also while the node is paused or cut off."`
 	Lists      int           `default:"6" help:"Further clients, which list, and send batches and transactions."`
-	Redis      int           `default:"4" help:"Further clients, which send Redis commands for the same keys, to both Redis ports."`
+	Redis      int           `default:"6" help:"Further clients, which send Redis commands and pipelines to both Redis ports."`
 	Tellers    int           `default:"4" help:"Further clients, which make transfers between 1,000 accounts without hash tags. Half of them use Redis, unless -redis is 0."`
 	Watches    int           `default:"8" help:"Clients that watch keys, and continue at other nodes."`
 	Backups    int           `help:"Make one backup after another, and check that each is from one point in time. The faults continue until there are this many backups."`
@@ -160,6 +160,7 @@ func (t *faultsTest) run(ctx context.Context) error {
 	t.workload = &workload.Workload{
 		Nodes: t.cluster.Nodes, Start: t.start, History: t.history, Prefix: "chaos", Keys: f.Keys, Pause: f.Pause,
 		HasGroups: true, IsReachable: t.isReachable, Certificates: t.cluster.Client,
+		LacksOrder: t.lacksOrder, LacksExactWatch: t.lacksExactWatch.Load,
 	}
 	if !t.only.isLong { // large values would change the disks' free space, and cause failovers on a busy machine
 		t.workload.LargeOneIn = f.Large
@@ -332,6 +333,8 @@ func (t *faultsTest) checkEnoughOfEach(f *workload.Findings) error {
 			f.Pages, f.GroupReads, f.Transactions, f.BatchOperations, want)
 	case t.flags.Redis > 0 && min(f.RedisTransactions, f.Pipelined) < want:
 		return inconclusive("%d Redis transactions and %d Redis commands in pipelines, want at least %d of each", f.RedisTransactions, f.Pipelined, want)
+	case t.flags.Redis > 1 && f.AcrossSlots < want: // the second client uses the standalone port
+		return inconclusive("%d Redis commands in pipelines across slots, want at least %d", f.AcrossSlots, want)
 	case f.Watches.Resumed < t.flags.Watches:
 		return inconclusive("%d continued watches, want at least %d", f.Watches.Resumed, t.flags.Watches)
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
@@ -51,6 +52,10 @@ type nemesis struct {
 	isEphemeral   bool   // the coordinators remove absent nodes, which then exit
 	power         powerLosses
 	damaged       []*cluster.Member // processes with damaged files
+
+	// An upgrade may begin with a release that promises Redis clients less: see the fields of workload.Workload.
+	unordered       sync.Map // its keys are the members that may run such a release
+	lacksExactWatch atomic.Bool
 
 	mu          sync.Mutex // two faults may be injected at the same time
 	faults      []*fault

@@ -212,17 +212,17 @@ func (t *powerLossTest) sendAdminCommands(ctx context.Context, random *rand.Rand
 	undrain()
 }
 
-// keysOfRound returns the keys that were used since the last check, and the keys of 50 earlier operations.
-func (t *powerLossTest) keysOfRound() (keys []string) {
+// keysOfRound returns the keys of the units that were used since the last check, or by one of 50 earlier operations.
+func (t *powerLossTest) keysOfRound() []string {
 	operations := t.history.Operations()
+	units := map[string]bool{}
 	for i := range operations[t.checked:] {
-		keys = append(keys, operations[t.checked+i].Key)
+		units[history.UnitOf(operations[t.checked+i].Key)] = true
 	}
 	for range min(50, t.checked) {
-		keys = append(keys, operations[t.random.IntN(t.checked)].Key)
+		units[history.UnitOf(operations[t.random.IntN(t.checked)].Key)] = true
 	}
-	slices.Sort(keys)
-	return slices.Compact(keys)
+	return slices.DeleteFunc(t.history.Keys(), func(key string) bool { return !units[history.UnitOf(key)] })
 }
 
 // check reads keys, which are sorted. Their histories must be linearizable, all replicas must be equal, and
@@ -235,7 +235,7 @@ func (t *powerLossTest) check(ctx context.Context, keys []string) error {
 	operations := t.history.Operations()
 	t.checked = len(operations)
 	operations = slices.DeleteFunc(operations, func(o history.Operation) bool {
-		_, found := slices.BinarySearch(keys, o.Key)
+		_, found := slices.BinarySearch(keys, o.Keys()[0])
 		return !found
 	})
 	verdict := history.Check(operations, t.flags.CheckTimeout, filepath.Join(t.dir, visualizationFile))

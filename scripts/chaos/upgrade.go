@@ -53,14 +53,19 @@ func (c *upgradeCommand) Run(ctx context.Context) error {
 	}
 	newTrial := func(b *bug) trial {
 		u := &upgrade{flags: c}
-		t := c.newTrial(&kind{name: "upgrade", isScript: true, inject: func(n *nemesis, ctx context.Context, _ string) error { return u.run(ctx, n) }})
+		t := c.newTrial(&kind{name: "upgrade", isScript: true, inject: func(_ *nemesis, ctx context.Context, _ string) error { return u.run(ctx) }})
 		prepare := t.prepare
 		t.prepare = func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
 			if err := u.findBinaries(ctx, o, b); err != nil {
 				return nil, err
 			}
 			n.newBinary = u.new.path
-			return prepare(n, o)
+			test, err := prepare(n, o)
+			return func(ctx context.Context) error {
+				u.nemesis = n
+				u.expectOldGuarantees()
+				return test(ctx)
+			}, err
 		}
 		return t
 	}
@@ -131,8 +136,7 @@ func (p *binary) readClusterVersion(ctx context.Context) error {
 }
 
 // run upgrades and rolls back for each round. Then it upgrades permanently, and checks that a rollback is rejected.
-func (u *upgrade) run(ctx context.Context, n *nemesis) error {
-	u.nemesis = n
+func (u *upgrade) run(ctx context.Context) error {
 	if err := u.runRedis(ctx, redisWrites); err != nil {
 		return err
 	}
@@ -152,6 +156,7 @@ func (u *upgrade) run(ctx context.Context, n *nemesis) error {
 		if err := u.roll(ctx, &u.new, u.new.clusterVersion); err != nil { // each process reads what it has written in the new formats
 			return err
 		}
+		u.lacksExactWatch.Store(false) // only now is it certain that every node knows the new cluster version
 		if err := u.checkOldIsRejected(ctx); err != nil {
 			return err
 		}
@@ -220,6 +225,9 @@ func (u *upgrade) replace(ctx context.Context, m *cluster.Member, p *binary) err
 		return ctx.Err()
 	}
 	u.install(m, p)
+	if p.lacksOrder() {
+		u.unordered.Store(m, true)
+	}
 	var err error
 	kind := "restart with the " + p.name + " binary"
 	if u.flags.Faults && u.random.IntN(3) == 0 {
@@ -229,6 +237,9 @@ func (u *upgrade) replace(ctx context.Context, m *cluster.Member, p *binary) err
 	}
 	if err != nil {
 		return err
+	}
+	if !p.lacksOrder() {
+		u.unordered.Delete(m)
 	}
 	if err := u.awaitMember(ctx, m); err != nil {
 		return violation("%s does not come back with the %s binary: %v", m.Name, p.name, err)

@@ -2,7 +2,32 @@ package main
 
 import (
 	"context"
+
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
+
+// exactWatchVersion is the cluster version from which a WATCH of a missing key misses no change. A binary that knows it
+// also keeps the order of pipelines, whichever version its cluster has.
+const exactWatchVersion partition.ClusterVersion = 5
+
+func (p *binary) lacksOrder() bool { return p.clusterVersion < exactWatchVersion }
+
+func (n *nemesis) lacksOrder(m *cluster.Member) bool {
+	_, found := n.unordered.Load(m)
+	return found
+}
+
+// expectOldGuarantees makes the Redis clients demand only what the old binary promises. They must not have started.
+func (u *upgrade) expectOldGuarantees() {
+	if !u.old.lacksOrder() {
+		return
+	}
+	u.lacksExactWatch.Store(true)
+	for _, m := range u.cluster.Nodes {
+		u.unordered.Store(m, true)
+	}
+}
 
 // With -types, an upgrade runs these Redis commands beside its load. They show that collections survive it.
 const (

@@ -39,10 +39,10 @@ func (v *Verdict) Print(w io.Writer) {
 	}
 }
 
-// Check checks each key's operations with porcupine. Keys with the same hash tag are checked together:
-// transactions and pages of lists show them as they were at one moment. timeout bounds the check of one
-// key, or of the keys with one tag. If their operations are not linearizable, Check writes an HTML visualization
-// of them to the file visualization, and checks no further keys.
+// Check checks each key's operations with porcupine. The keys of a unit are checked together, because
+// transactions, pipelines and pages of lists relate them to each other: see UnitOf. timeout bounds the check of one
+// unit. If its operations are not linearizable, Check writes an HTML visualization of them to the file
+// visualization, and checks no further keys.
 func Check(operations []Operation, timeout time.Duration, visualization string) Verdict {
 	units := collect(operations)
 	out := Verdict{Result: porcupine.Ok, Violations: reusedETags(operations)}

@@ -14,7 +14,15 @@ type content struct {
 	touched   bool          // a touch or an increment may have changed the ETag, and no response names the new one
 	mayExpire time.Duration // the time since the run began, or never
 	ttl       time.Duration // the TTL that the value was given, or 0 if it may have none
+	watchers  uint64        // the watcherBit of each client that has watched the key since it last had a value
 }
+
+// watcherBit returns a client's bit in content.watchers. Clients that share a bit can only hide a bug.
+func watcherBit(client int) uint64 { return 1 << (client % 64) }
+
+// withoutValue returns the state after a delete or an expiry. A key that had no value anyway has not changed, so it
+// keeps its watchers.
+func (s content) withoutValue() content { return content{watchers: s.watchers} }
 
 const (
 	unknownETag               = ""
@@ -84,11 +92,15 @@ func (s content) step(o *Operation) (bool, content) {
 		case !s.maybeAbsent(o):
 			return false, s
 		}
-		return true, content{}
+		next := s.withoutValue()
+		if o.IsWatch {
+			next.watchers |= watcherBit(o.Client)
+		}
+		return true, next
 	case Put:
 		return !known || s.agrees(o), s.written(o)
 	case Delete:
-		return !known || s.agrees(o), content{}
+		return !known || s.agrees(o), s.withoutValue()
 	case Touch:
 		return s.touch(o)
 	case Increment:
@@ -110,7 +122,7 @@ func (s content) touch(o *Operation) (bool, content) {
 	case !known && !s.exists:
 		return true, s
 	case known && !o.Found:
-		return s.maybeAbsent(o), content{}
+		return s.maybeAbsent(o), s.withoutValue()
 	case !s.exists:
 		return false, s
 	}

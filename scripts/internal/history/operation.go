@@ -44,7 +44,7 @@ type Operation struct {
 	Client   int           `json:"client"`
 	Node     string        `json:"node"`
 	Kind     Kind          `json:"kind"`
-	Key      string        `json:"key"`                // transact: the hash tag of its keys, with its braces
+	Key      string        `json:"key"`                // transact: the unit of its keys, see UnitOf
 	Value    string        `json:"value,omitempty"`    // the written value
 	Size     int           `json:"size,omitempty"`     // the written value, or one that a Redis command has read, was padded to this many bytes; 0: not padded
 	TTL      time.Duration `json:"ttl,omitempty"`      // the TTL of the written or touched value, if it has one
@@ -63,9 +63,16 @@ type Operation struct {
 	Delta   int64  `json:"delta,omitempty"`    // increment: what is added
 	IsBatch bool   `json:"is_batch,omitempty"` // the operation was part of a batch
 	IsRedis bool   `json:"is_redis,omitempty"` // the operation was a command of the Redis protocol, so it has no ETag
-	// Turn orders the commands of pipelines, which overlap in time. It counts, from 1, the client's commands in
-	// pipelines on this key that were applied or failed their condition. 0: the operation has no such order.
-	Turn int `json:"turn,omitempty"`
+	// IsWatch marks a get that follows a WATCH of its key. See Condition.IsWatched.
+	IsWatch bool `json:"is_watch,omitempty"`
+
+	// Pipeline and Turn order the commands of a pipeline, which overlap in time. A client's operations with the same
+	// Pipeline take effect in the order of their turns, if they take effect at all. Pipeline 0 has no order.
+	Pipeline int `json:"pipeline,omitempty"`
+	Turn     int `json:"turn,omitempty"`
+	// IsUnanswered means that the outcome is unknown because the connection broke. No later command of the pipeline
+	// may then take effect without this one.
+	IsUnanswered bool `json:"is_unanswered,omitempty"`
 
 	Page        *Page        `json:"page,omitempty"`        // only a list has a page
 	Transaction *Transaction `json:"transaction,omitempty"` // only the kind Transact has a transaction
@@ -88,6 +95,14 @@ func (o *Operation) IsWrite() bool {
 
 // IsRestored reports whether the operation lists a restored point in time.
 func (o *Operation) IsRestored() bool { return o.Page != nil && o.Page.IsRestored }
+
+// isConditional reports whether the operation's effect depends on a condition.
+func (o *Operation) isConditional() bool {
+	if o.Transaction != nil {
+		return len(o.Transaction.Checks) > 0
+	}
+	return o.Kind == Create || o.Kind == Swap || o.Kind == Touch
+}
 
 // WritesValue reports whether the operation writes a new value.
 func (o *Operation) WritesValue() bool {

@@ -17,10 +17,10 @@ type order func(*input) (queue string, rank uint64)
 
 // promisedOrder is all that clients are promised besides real-time order: the order of their pipelines.
 func promisedOrder(in *input) (queue string, rank uint64) {
-	if in.Turn == 0 {
+	if in.Pipeline == 0 {
 		return "", 0
 	}
-	return fmt.Sprintf("pipeline %d %q", in.Client, in.Key), uint64(in.Turn)
+	return fmt.Sprintf("pipeline %d %d", in.Client, in.Pipeline), uint64(in.Turn)
 }
 
 // likelyOrder is stricter than promisedOrder, and a correct cluster keeps it. Writes take effect in the
@@ -28,7 +28,7 @@ func promisedOrder(in *input) (queue string, rank uint64) {
 // effect in the order of their calls: each at the first moment at which its response is true.
 func likelyOrder(in *input) (queue string, rank uint64) {
 	switch {
-	case in.Turn > 0 || in.Outcome == Unknown:
+	case in.Pipeline > 0 || in.Outcome == Unknown || in.IsWatch:
 		return promisedOrder(in)
 	case in.Outcome == ConditionFailed:
 		return fmt.Sprintf("failed %s %q %q %q", in.Kind, in.Key, in.Expected, in.IfMatch), uint64(in.Call)
@@ -44,22 +44,39 @@ func likelyOrder(in *input) (queue string, rank uint64) {
 	return "", 0
 }
 
+// isOptional reports whether the operations behind this one in its queue may take effect without it. If they do, it
+// never takes effect. An unanswered write is not optional, because a node that dies must have applied a prefix of the
+// pipeline. A conditional one is, because the model cannot tell whether a value had expired when it was checked.
+func (in *input) isOptional() bool {
+	return in.Outcome == Unknown && (!in.IsUnanswered || in.isConditional())
+}
+
+// A chain is a run of neighbors in a queue that overlap in time, so that only take can keep them in order.
+type chain struct {
+	number      int
+	length      int
+	hasOptional bool
+}
+
 // step is an operation of a search.
 type step struct {
-	*input      // nil for the end of the run, after which operations of unknown outcome have no effect
-	waits  bool // the step must follow its predecessor in its queue
-	next   int  // the place of the step that waits for this one, or 0
-	place  int  // counted from 1
+	*input        // nil for the end of the run, after which operations of unknown outcome have no effect
+	chain  *chain // nil if the step has no queue
+	index  int    // the step's position in its chain
+	after  int    // the position that the chain must have reached: the steps from there up to this one are optional
 }
+
+// progress is the position of the next step in a chain.
+type progress struct{ chain, next int }
 
 // state is where a search stands. It is immutable.
 type state struct {
 	contents []content
-	due      []int // the sorted places of the steps that wait no longer, and have not been taken
+	begun    []progress // sorted by chain; a chain is dropped when all its steps must have been taken
 	hasEnded bool
 }
 
-// steps returns the unit's operations for porcupine, in queues.
+// steps returns the unit's operations for porcupine, in chains.
 func (u *unit) steps(by order) []porcupine.Operation {
 	type queued struct {
 		*step
@@ -70,7 +87,7 @@ func (u *unit) steps(by order) []porcupine.Operation {
 	queues := map[string][]queued{}
 	out := []porcupine.Operation{{Input: &step{}, Call: math.MaxInt64 - 1, Return: math.MaxInt64 - 1}}
 	for _, in := range u.operations {
-		s := &step{input: in, place: len(out)}
+		s := &step{input: in}
 		out = append(out, porcupine.Operation{
 			ClientId: in.Client,
 			Input:    s,
@@ -82,13 +99,24 @@ func (u *unit) steps(by order) []porcupine.Operation {
 		}
 	}
 
-	// Chain the concurrent neighbors of each queue, so that take rejects any other order.
+	c := &chain{}
+	after := 0
 	for _, q := range queues {
 		slices.SortStableFunc(q, func(a, b queued) int { return cmp.Compare(a.rank, b.rank) })
-		for i := 1; i < len(q); i++ {
-			if q[i-1].Return >= q[i].Call { // otherwise their times order them
-				q[i-1].next = q[i].place
-				q[i].waits = true
+		for i, s := range q {
+			if i == 0 || q[i-1].Return < s.Call {
+				c = &chain{number: c.number + 1}
+				after = 0
+			}
+
+			s.chain = c
+			s.index = c.length
+			s.after = after
+			c.length++
+			if s.isOptional() {
+				c.hasOptional = true
+			} else {
+				after = c.length
 			}
 		}
 	}
@@ -101,26 +129,47 @@ func (u *unit) take(s state, st *step) (bool, state) {
 		return true, state{hasEnded: true}
 	}
 
-	due := s.due
-	if st.waits {
-		i, isDue := slices.BinarySearch(due, st.place)
-		if !isDue {
-			return false, s
-		}
-		due = slices.Concat(due[:i], due[i+1:])
+	begun, isDue := st.advance(s.begun)
+	if !isDue {
+		return false, s
 	}
-
 	ok, contents := u.apply(s.contents, st.input)
-	// An operation of unknown outcome that changes nothing here may as well come after the end.
-	if !ok || (st.Outcome == Unknown && slices.Equal(contents, s.contents)) {
+	if !ok {
 		return false, s
 	}
 
-	if st.next != 0 {
-		i, _ := slices.BinarySearch(due, st.next)
-		due = slices.Concat(due[:i], []int{st.next}, due[i:])
+	// An operation of unknown outcome that changes nothing here may as well come after the end, unless others need it.
+	isNeeded := st.chain != nil && st.index+1 < st.chain.length && !st.isOptional()
+	if st.Outcome == Unknown && !isNeeded && slices.Equal(contents, s.contents) {
+		return false, s
 	}
-	return true, state{contents: contents, due: due}
+	return true, state{contents: contents, begun: begun}
+}
+
+// advance returns the progress of all chains after the step, or false if it is not the step's turn.
+func (st *step) advance(begun []progress) ([]progress, bool) {
+	if st.chain == nil || st.chain.length == 1 {
+		return begun, true
+	}
+
+	i, hasBegun := slices.BinarySearchFunc(begun, st.chain.number, func(p progress, number int) int {
+		return cmp.Compare(p.chain, number)
+	})
+	next := 0
+	others := begun[i:]
+	if hasBegun {
+		next = begun[i].next
+		others = begun[i+1:]
+	}
+	if next < st.after || next > st.index {
+		return nil, false
+	}
+
+	// A chain with optional steps is remembered after its end, or the skipped ones could still be taken.
+	if st.index+1 == st.chain.length && !st.chain.hasOptional {
+		return slices.Concat(begun[:i], others), true
+	}
+	return slices.Concat(begun[:i], []progress{{st.chain.number, st.index + 1}}, others), true
 }
 
 // model returns the unit as a client sees it: the contents of its keys.
@@ -131,7 +180,7 @@ func (u *unit) model() porcupine.Model {
 		Equal: func(a, b any) bool {
 			s := a.(state)
 			t := b.(state)
-			return slices.Equal(s.contents, t.contents) && slices.Equal(s.due, t.due) && s.hasEnded == t.hasEnded
+			return slices.Equal(s.contents, t.contents) && slices.Equal(s.begun, t.begun) && s.hasEnded == t.hasEnded
 		},
 		DescribeOperation: func(st, _ any) string {
 			if in := st.(*step).input; in != nil {

@@ -2,6 +2,7 @@ package history
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -41,6 +42,11 @@ type Transaction struct {
 	Then   []Operation `json:"then,omitempty"`
 	Else   []Operation `json:"else,omitempty"`
 	Failed int         `json:"failed,omitempty"` // the first check that did not hold, counted from 1; 0: all held
+
+	// Existing is how many of the keys in Counted had a value before the transaction, which is all that EXISTS and
+	// DEL reveal. These keys must never have a TTL.
+	Counted  []string `json:"counted,omitempty"`
+	Existing int      `json:"existing,omitempty"`
 }
 
 // Condition is a check of a transaction. A check without a value and an ETag is about the key's
@@ -50,6 +56,8 @@ type Condition struct {
 	Absent bool   `json:"absent,omitempty"` // the key must have no value
 	Value  string `json:"value,omitempty"`  // the value that the key must have
 	ETag   string `json:"etag,omitempty"`   // the ETag that the key must have: that of Value, as the client knows it
+	// IsWatched strengthens Absent: the key must have had no value at any time since the client's last get with IsWatch.
+	IsWatched bool `json:"is_watched,omitempty"`
 }
 
 // Branch returns the operations that were run.
@@ -77,6 +85,7 @@ func (o *Operation) Keys() (keys []string) {
 			keys = append(keys, o.Page.Items[i].Key)
 		}
 	case o.Transaction != nil:
+		keys = slices.Clone(o.Transaction.Counted)
 		for i := range o.Transaction.Checks {
 			keys = append(keys, o.Transaction.Checks[i].Key)
 		}
@@ -141,8 +150,13 @@ func (o *Operation) read(key string, item *Item) Operation {
 // String returns the transaction with its results.
 func (t *Transaction) String() string {
 	var b strings.Builder
+	if len(t.Counted) > 0 {
+		fmt.Fprintf(&b, "%d of %s exist, ", t.Existing, t.Counted)
+	}
 	for i, c := range t.Checks {
 		switch {
+		case c.IsWatched:
+			fmt.Fprintf(&b, "if no %s since its WATCH, ", c.Key)
 		case c.Absent:
 			fmt.Fprintf(&b, "if no %s, ", c.Key)
 		case c.Value != "" || c.ETag != "":

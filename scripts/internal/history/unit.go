@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// A unit contains the operations that are checked together: those on the keys with one hash tag, or on a single
-// key without a tag.
+// A unit contains the operations that are checked together: those on the keys for which UnitOf returns one name.
 type unit struct {
 	keys       map[string]int // the index of each key's content in the state
 	operations []*input
@@ -35,8 +34,18 @@ func (in *input) String() string {
 	return text
 }
 
-// unitOf returns the hash tag of a key, with its braces, or the whole key if there is no tag.
-func unitOf(key string) string {
+// UnitOf returns the name of the keys that are checked together with a key. These are the keys with the same hash tag,
+// or else with the same beginning up to a closing parenthesis. Parentheses mean nothing to the servers, so such a unit
+// spans partitions. Any other key is a unit of its own.
+func UnitOf(key string) string {
+	if end := strings.IndexByte(key, ')'); end >= 0 && TagOf(key) == key {
+		return key[:end+1]
+	}
+	return TagOf(key)
+}
+
+// TagOf returns what decides a key's slot: its hash tag, with the braces, or the whole key if there is no tag.
+func TagOf(key string) string {
 	if open := strings.IndexByte(key, '{'); open >= 0 {
 		if length := strings.IndexByte(key[open+1:], '}'); length > 0 {
 			return key[open : open+length+2]
@@ -51,10 +60,10 @@ func collect(operations []Operation) map[string]*unit {
 	values := map[Item]string{} // by key and ETag, to complete the lists that omit values
 	for i := range operations {
 		for _, key := range operations[i].Keys() {
-			u := units[unitOf(key)]
+			u := units[UnitOf(key)]
 			if u == nil {
 				u = &unit{keys: map[string]int{}}
-				units[unitOf(key)] = u
+				units[UnitOf(key)] = u
 			}
 			if _, ok := u.keys[key]; !ok {
 				u.keys[key] = len(u.keys)
@@ -87,9 +96,9 @@ func collect(operations []Operation) map[string]*unit {
 		case o.Outcome == Unknown:
 			endless := *o
 			endless.Return = math.MaxInt64 // the write may take effect at any time, even after an expiry
-			units[unitOf(o.Key)].add(&input{Operation: &endless})
+			units[UnitOf(o.Key)].add(&input{Operation: &endless})
 		default:
-			units[unitOf(o.Key)].add(&input{Operation: o})
+			units[UnitOf(o.Key)].add(&input{Operation: o})
 		}
 	}
 	return units
@@ -120,11 +129,14 @@ func addPage(units map[string]*unit, keys []string, values map[Item]string, o *O
 			get.Read = value
 			get.Blind = false
 		}
-		if o.Page.IsStream { // a stream has several pages, so each key is a read of its own
-			units[unitOf(key)].add(&input{Operation: &get})
+
+		// The keys of a stream are from several pages, and those of a page from one moment only within a partition.
+		spansPartitions := UnitOf(key) != TagOf(key)
+		if o.Page.IsStream || (spansPartitions && !o.IsRestored()) {
+			units[UnitOf(key)].add(&input{Operation: &get})
 			continue
 		}
-		reads[unitOf(key)] = append(reads[unitOf(key)], get)
+		reads[UnitOf(key)] = append(reads[UnitOf(key)], get)
 	}
 
 	for name, r := range reads {
@@ -180,6 +192,10 @@ func (u *unit) run(s []content, operations []Operation) (bool, []content) {
 // indistinguishable from a transaction that never ran.
 func (u *unit) transact(s []content, o *Operation) (bool, []content) {
 	t := o.Transaction
+	if o.Outcome != Unknown && u.countExisting(s, t.Counted) != t.Existing {
+		return false, s
+	}
+
 	branch := o.Transaction.Then
 	now := slices.Clone(s) // states are immutable
 	for i := range t.Checks {
@@ -197,7 +213,7 @@ func (u *unit) transact(s []content, o *Operation) (bool, []content) {
 		testsExistence := c.Absent || (c.Value == "" && c.ETag == "")
 		foundAbsent := testsExistence && fails != c.Absent
 		if o.Outcome != Unknown && foundAbsent {
-			*key = content{} // the value has expired, if the key had one
+			*key = key.withoutValue() // the value has expired, if the key had one
 		}
 		if fails {
 			branch = t.Else
@@ -214,11 +230,22 @@ func (u *unit) transact(s []content, o *Operation) (bool, []content) {
 	return u.run(now, operations)
 }
 
+func (u *unit) countExisting(s []content, keys []string) (count int) {
+	for _, key := range keys {
+		if s[u.keys[key]].exists {
+			count++
+		}
+	}
+	return count
+}
+
 // meets reports whether a check of a transaction may hold, and whether it may fail. Both are true if the
 // value may have expired.
 func (s content) meets(c *Condition, o *Operation) (mayHold, mayFail bool) {
 	mayBeAbsent := s.maybeAbsent(o)
 	switch {
+	case c.IsWatched:
+		return s.watchers&watcherBit(o.Client) != 0, true
 	case c.Absent:
 		return mayBeAbsent, s.exists
 	case c.ETag != "":

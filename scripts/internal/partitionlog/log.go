@@ -129,7 +129,7 @@ func (l *Log) addOperation(o *history.Operation) {
 	for _, part := range o.Parts() {
 		k := l.key(part.Key)
 		lineage, sequence, ok := history.ParseETag(part.ETag)
-		k.hasRemoval = k.hasRemoval || (!ok && part.Kind == history.Delete && part.Found)
+		k.hasRemoval = k.hasRemoval || (!ok && part.Kind == history.Delete && (part.Found || part.Blind))
 		if part.Outcome != history.Applied || !ok {
 			continue
 		}

@@ -14,13 +14,15 @@ import (
 
 // Findings is the result of all checks of a history.
 type Findings struct {
-	Verdict    history.Verdict // porcupine checks each key, or all keys with one hash tag
+	Verdict    history.Verdict // porcupine checks each unit of keys
 	Violations []string        // what is wrong according to the other checks
 
 	Pages, Items                                int // the pages of lists, and their keys
 	Transactions                                int // transactions that were acknowledged, or only read
 	BatchOperations                             int
 	RedisCommands, RedisTransactions, Pipelined int // completed commands; those on groups of keys; those in pipelines
+	AcrossSlots                                 int // commands in pipelines that must be ordered across slots
+	WatchedAbsent                               int // transactions that committed after a WATCH of a missing key
 	GroupReads                                  int // lists and transactions that showed keys that are written together
 	Ordered                                     int // responses that were ordered by the sequences of their partitions
 	Watches                                     partitionlog.WatchSummary
@@ -36,7 +38,13 @@ func Check(operations []history.Operation, streams []*partitionlog.Stream, parti
 		case o.Outcome != history.Applied:
 		case o.IsRedis:
 			f.RedisCommands++
-			f.Pipelined += min(1, o.Turn)
+			f.Pipelined += min(1, o.Pipeline)
+			if !usesClusterPort(o.Client) && history.UnitOf(o.Key) != history.TagOf(o.Key) {
+				f.AcrossSlots += min(1, o.Pipeline)
+			}
+			if o.Transaction != nil && len(o.Transaction.Checks) > 0 && o.Transaction.Checks[0].IsWatched {
+				f.WatchedAbsent++
+			}
 			if o.Transaction != nil && strings.HasPrefix(o.Key, "{") {
 				f.RedisTransactions++
 			}
@@ -71,7 +79,8 @@ const maxPrinted = 20
 func (f *Findings) Print(w io.Writer) {
 	fmt.Fprintf(w, "%d pages of lists with %d keys, %d transactions, %d operations in batches; %d reads of keys that are written together\n",
 		f.Pages, f.Items, f.Transactions, f.BatchOperations, f.GroupReads)
-	fmt.Fprintf(w, "%d Redis commands: %d were transactions, and %d in pipelines\n", f.RedisCommands, f.RedisTransactions, f.Pipelined)
+	fmt.Fprintf(w, "%d Redis commands: %d were transactions, %d in pipelines, %d in pipelines across slots, %d after a WATCH of a missing key\n",
+		f.RedisCommands, f.RedisTransactions, f.Pipelined, f.AcrossSlots, f.WatchedAbsent)
 	fmt.Fprintf(w, "%d responses were ordered by the sequences of their partitions\n", f.Ordered)
 	if s := &f.Watches; s.Streams > 0 {
 		fmt.Fprintf(w, "%d watches showed %d changes; %d continued at a cursor, %d had to begin again\n", s.Streams, s.Changes, s.Resumed, s.Restarted)

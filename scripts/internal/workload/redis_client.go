@@ -19,15 +19,13 @@ import (
 
 // redisClient sends Redis commands for the keys of the HTTP clients. It retries no command, not even after
 // MOVED: each attempt has a value of its own, so the checks notice a rejected write that is applied.
-//
-// The maps moved, turns and isInDoubt are indexed by a single key, or by the hash tag of a group.
 type redisClient struct {
-	*Session // Client is not used
-	w        *Workload
-	conns    map[*cluster.Member]*redistest.Conn
-	moved    map[string]*cluster.Member // the node that MOVED has named
-	turns    map[string]int             // the last history.Operation.Turn
-	// isInDoubt marks the keys with a write of unknown outcome. The client only reads them from then on, because
+	*Session  // Client is not used
+	w         *Workload
+	conns     map[*cluster.Member]*redistest.Conn
+	moved     map[string]*cluster.Member // by history.TagOf: the node that MOVED has named
+	pipelines int                        // the last history.Operation.Pipeline
+	// isInDoubt marks the units with a write of unknown outcome. The client only reads them from then on, because
 	// each such write may double the time of the check.
 	isInDoubt map[string]bool
 }
@@ -35,7 +33,7 @@ type redisClient struct {
 func (w *Workload) newRedisClient(number int, seed uint64) *redisClient {
 	return &redisClient{
 		Session: w.newSession(number, seed), w: w, conns: map[*cluster.Member]*redistest.Conn{},
-		moved: map[string]*cluster.Member{}, turns: map[string]int{}, isInDoubt: map[string]bool{},
+		moved: map[string]*cluster.Member{}, isInDoubt: map[string]bool{},
 	}
 }
 
@@ -46,9 +44,12 @@ func (w *Workload) RunRedisClient(ctx context.Context, number int, seed uint64) 
 	defer c.close()
 	for err == nil && wait.Sleep(ctx, Between(c.Random, 0, 2*w.Pause+time.Millisecond)) {
 		keys := w.keys(time.Since(c.Start))
-		if w.HasGroups && c.Random.IntN(3) == 0 {
+		switch p := c.Random.IntN(6); {
+		case p < 3:
+			err = c.useBundle(ctx)
+		case p == 3 && w.HasGroups:
 			err = c.useGroup(keys.group(c.Random.IntN(groupsPerSet)))
-		} else {
+		default:
 			err = c.useKey(keys.Keys[c.Random.IntN(len(keys.Keys))])
 		}
 	}
@@ -92,36 +93,54 @@ func (c *redisClient) useGroup(g group) error {
 
 	if len(t.Checks) > 0 {
 		check := t.Checks[0]
-		read := []redisCommand{c.plainCommand(history.Operation{Kind: history.Get, Key: check.Key})}
-		read[0].queued = [][]string{{"WATCH", check.Key}}
-		if err := c.exchange(m, read); err != nil || read[0].Outcome != history.Applied {
-			c.disconnect(m) // the connection may still watch the key
+		watched, err := c.watch(m, check.Key)
+		if watched == nil {
 			return err
 		}
 
-		if read[0].Found == check.Absent {
+		if watched.Absent != check.Absent {
 			t.Then = t.Else
 		}
-		t.Checks = []history.Condition{{Key: check.Key, Absent: !read[0].Found, Value: read[0].Read}}
+		t.Checks = []history.Condition{*watched}
 		t.Else = nil
 	}
-	return c.exchange(m, []redisCommand{c.groupCommand(g, t)})
+	return c.exchange(m, []redisCommand{c.transactionCommand(g.tag(), t)})
+}
+
+// watch watches a key and reads it. It returns the condition under which the next EXEC may commit, or nil after a failure.
+func (c *redisClient) watch(m *cluster.Member, key string) (*history.Condition, error) {
+	isExact := c.w.LacksExactWatch == nil || !c.w.LacksExactWatch()
+	pipeline := []redisCommand{c.plainCommand(history.Operation{Kind: history.Get, Key: key, IsWatch: isExact})}
+	read := &pipeline[0]
+	read.queued = [][]string{{"WATCH", key}}
+	if err := c.exchange(m, pipeline); err != nil || read.Outcome != history.Applied {
+		c.disconnect(m) // the connection may still watch the key
+		return nil, err
+	}
+	return &history.Condition{Key: key, Absent: !read.Found, Value: read.Read, IsWatched: isExact && !read.Found}, nil
+}
+
+// lacksOrder reports whether a node may run an old release. The answer holds for a connection that exists already.
+func (c *redisClient) lacksOrder(m *cluster.Member) bool {
+	return c.w.LacksOrder != nil && c.w.LacksOrder(m)
 }
 
 // nodeOf returns the node that MOVED has named for a key, or any node that can respond.
-func (c *redisClient) nodeOf(keyOrTag string) *cluster.Member {
-	if m := c.moved[keyOrTag]; m != nil && c.w.canRespond(m) {
+func (c *redisClient) nodeOf(key string) *cluster.Member {
+	if m := c.moved[history.TagOf(key)]; m != nil && c.w.canRespond(m) {
 		return m
 	}
 	return c.w.chooseNode(c.Random)
 }
 
-// exchange sends commands for one key or group in a pipeline, and records them.
+// exchange sends commands for the keys of one unit in a pipeline, and records them.
 func (c *redisClient) exchange(m *cluster.Member, commands []redisCommand) (contradictions error) {
 	report := func(err error) { contradictions = errors.Join(contradictions, err) }
 
 	call := time.Since(c.Start)
 	conn, broken := c.connect(m)
+	lacksOrder := c.lacksOrder(m)
+	c.assignTurns(commands)
 	for i := 0; conn != nil && i < len(commands); i++ {
 		for _, words := range commands[i].queued {
 			conn.Send(words...)
@@ -145,9 +164,13 @@ func (c *redisClient) exchange(m *cluster.Member, commands []redisCommand) (cont
 			o.Detail = broken.Error()
 			if conn != nil && o.IsWrite() {
 				o.Outcome = history.Unknown
+				o.IsUnanswered = true
 			}
 		}
-		c.record(&o.Operation, len(commands) > 1)
+		if lacksOrder && o.Outcome == history.Unknown {
+			o.Pipeline = 0 // the write may be applied at any time
+		}
+		c.record(&o.Operation)
 	}
 
 	if broken != nil {
@@ -187,11 +210,11 @@ func (c *redisClient) receive(conn *redistest.Conn, o *redisCommand, report func
 		i := slices.IndexFunc(c.w.Nodes, func(m *cluster.Member) bool {
 			return strings.HasSuffix(r.Text, " "+m.RedisClusterAddr)
 		})
-		if i < 0 || !c.usesClusterPort() {
+		if i < 0 || !usesClusterPort(c.Number) {
 			report(unexpectedReply(&o.Operation, o.words, r))
 			return nil
 		}
-		c.moved[o.Key] = c.w.Nodes[i]
+		c.moved[history.TagOf(o.Key)] = c.w.Nodes[i]
 	}
 
 	if err := o.noteReply(r); err != nil {
@@ -200,23 +223,39 @@ func (c *redisClient) receive(conn *redistest.Conn, o *redisCommand, report func
 	return nil
 }
 
-// record adds an operation to the history. A write of unknown outcome has no turn: it may be applied at any time.
-func (c *redisClient) record(o *history.Operation, isPipelined bool) {
-	switch {
-	case o.Outcome == history.Unknown:
-		c.isInDoubt[o.Key] = true
-	case o.Outcome != history.NotApplied && isPipelined:
-		c.turns[o.Key]++
-		o.Turn = c.turns[o.Key]
+// assignTurns notes the order in which commands must take effect. The cluster port orders each slot separately.
+func (c *redisClient) assignTurns(commands []redisCommand) {
+	if len(commands) == 1 {
+		return
 	}
 
+	pipelines := map[string]int{}
+	for i := range commands {
+		slot := ""
+		if usesClusterPort(c.Number) {
+			slot = history.TagOf(commands[i].Key)
+		}
+		if pipelines[slot] == 0 {
+			c.pipelines++
+			pipelines[slot] = c.pipelines
+		}
+		commands[i].Pipeline = pipelines[slot]
+		commands[i].Turn = i + 1
+	}
+}
+
+// record adds an operation to the history.
+func (c *redisClient) record(o *history.Operation) {
+	if o.Outcome == history.Unknown {
+		c.isInDoubt[history.UnitOf(o.Key)] = true
+	}
 	for _, p := range o.Parts() {
 		c.remember(&p)
 	}
 	c.w.History.Add(*o)
 }
 
-func (c *redisClient) usesClusterPort() bool { return c.Number%2 == 1 }
+func usesClusterPort(client int) bool { return client%2 == 1 }
 
 // connect returns the client's connection to a node. It dials if there is none.
 func (c *redisClient) connect(m *cluster.Member) (*redistest.Conn, error) {
@@ -228,7 +267,7 @@ func (c *redisClient) connect(m *cluster.Member) (*redistest.Conn, error) {
 	defer cancel()
 	address := m.RedisAddr
 	dial := new(net.Dialer).DialContext
-	if c.usesClusterPort() {
+	if usesClusterPort(c.Number) {
 		address = m.RedisClusterAddr
 	}
 	if c.w.Certificates != nil {

@@ -79,9 +79,9 @@ func (s *Session) drawCommand(o history.Operation) redisCommand {
 	return redisCommand{Operation: transaction(o.Key, both), words: c.words, note: noteOldValue}
 }
 
-// groupCommand returns the command that runs Then of a transaction. WATCH must stand for its checks.
-func (s *Session) groupCommand(g group, t *history.Transaction) redisCommand {
-	c := redisCommand{Operation: transaction(g.tag(), t), note: noteItems}
+// transactionCommand returns the command that runs Then of a transaction. WATCH must stand for its checks.
+func (s *Session) transactionCommand(unit string, t *history.Transaction) redisCommand {
+	c := redisCommand{Operation: transaction(unit, t), note: noteItems}
 	isOnly := func(kind history.Kind) bool {
 		return len(t.Checks) == 0 && !slices.ContainsFunc(t.Then, func(o history.Operation) bool { return o.Kind != kind })
 	}
@@ -177,7 +177,7 @@ func noteItems(o *history.Operation, r redistest.Reply) bool {
 // documentation.
 func (c *redisCommand) noteReply(r redistest.Reply) error {
 	switch code := r.Code(); {
-	case code == "":
+	case code == "" || isPlannedError(r):
 		c.Outcome = history.Applied
 		if c.note(&c.Operation, r) {
 			return nil

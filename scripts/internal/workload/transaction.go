@@ -43,9 +43,9 @@ func newJSONTransaction(t *history.Transaction) (out jsonTransaction) {
 	return out
 }
 
-// transaction returns the operation of a transaction on a single key, or on the keys with a hash tag.
-func transaction(keyOrTag string, t *history.Transaction) history.Operation {
-	return history.Operation{Kind: history.Transact, Key: keyOrTag, Transaction: t}
+// transaction returns the operation of a transaction on the keys of a unit: see history.UnitOf.
+func transaction(unit string, t *history.Transaction) history.Operation {
+	return history.Operation{Kind: history.Transact, Key: unit, Transaction: t}
 }
 
 // drawTransaction returns a random transaction on a group of keys. The transaction keeps the group's invariants. If a

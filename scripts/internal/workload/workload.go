@@ -38,6 +38,11 @@ type Workload struct {
 	LargeOneIn  int                        // one value in so many has up to 8 MiB; 0: none
 	Pause       time.Duration              // mean time between two operations of a client
 	IsReachable func(*cluster.Member) bool // whether a node's links work; nil: all do
+	// LacksOrder reports whether a node may run a release that neither orders pipelines across keys, nor runs MGET and
+	// DEL atomically, nor keeps the writes of a failed script. Nil: no node does.
+	LacksOrder func(*cluster.Member) bool
+	// LacksExactWatch reports whether a WATCH may miss that a key was set and deleted. Nil: no WATCH does.
+	LacksExactWatch func() bool
 	// KeyLifetime is how long a set of keys is in use. The default is keySetLifetime.
 	KeyLifetime time.Duration
 	HasLongTTLs bool // see Session.HasLongTTLs
