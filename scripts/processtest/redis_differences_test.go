@@ -43,11 +43,9 @@ var differences = []difference{
 	{"patterns of SORT", "RPUSH l 1; SORT l BY w*", nil},
 	{"commands in MULTI", "MULTI; DBSIZE", nil},
 	{"MULTI or WATCH in MULTI", "MULTI; WATCH k; EXEC", nil},
-	{"WATCH of a missing key", "WATCH k; SET k v; DEL k; MULTI; EXEC", nil},
 	{"failed SELECT", "SELECT 16; GET k", nil},
 	{"undeclared keys", "EVAL return(redis.call('get','k')) 0", nil},
 	{"commands in scripts", "EVAL return(redis.call('dbsize')) 0", nil},
-	{"failed scripts", "EVAL redis.call('set','k','v')error() 1 k; GET k", nil},
 	{"unknown digest in MULTI", "MULTI; EVALSHA " + digestOf("unknown") + " 0; EXEC", nil},
 	{"Lua", "EVAL return(redis.call('echo',0.1)) 0", nil},
 	{"replicas", "SET k v; WAITAOF 1 0 0", nil},
@@ -92,34 +90,6 @@ func TestDifferencesExist(t *testing.T) {
 		if want := dialCompared(t, valkey).pipeline(commands...)[len(commands)-1]; isEqual(got, want) {
 			t.Errorf("%s: both servers reply %s to %s", d.name, got, d.example)
 		}
-	}
-}
-
-// With a past time, one MSETEX sets a key and deletes it again. Only the WATCH of a missing key may overlook that.
-func TestWatchOfKeyThatExpiresWhenSet(t *testing.T) {
-	t.Parallel()
-	plainOnly(t)
-	valkey := dialCompared(t, startValkey(t))
-	node := dialCompared(t, startComparedNode(t))
-
-	isAborted := func(conn comparedConn, key string) bool {
-		conn.ask("SET", "existing", "v")
-		conn.ask("WATCH", key)
-		conn.ask("MSETEX", "1", key, "v", "PXAT", "1")
-		conn.ask("MGET", key)
-		conn.ask("MULTI")
-		conn.ask("SET", key, "v")
-		return conn.ask("EXEC").IsNull
-	}
-
-	if !isAborted(node, "existing") {
-		t.Error("EXEC has run, although MSETEX had deleted the watched key")
-	}
-	if isAborted(node, "missing") {
-		t.Error("EXEC was aborted, although the watched key had stayed missing")
-	}
-	if !isAborted(valkey, "missing") {
-		t.Error("Valkey has run EXEC too, so the random commands need not avoid this case")
 	}
 }
 

@@ -127,14 +127,17 @@ func (g *randomCommands) rareCommand() []step {
 
 func (g *randomCommands) transaction() (steps []step) {
 	if g.oneIn(2) {
-		between := g.nestableCommand() // two commands could set a missing key and delete it again
+		between := g.nestableCommand()
+		if g.oneIn(3) {
+			between = append(between, g.nestableCommand()...)
+		}
 		watch := g.expand("WATCH key")
+		if g.oneIn(10) { // the key is missing before and afterwards
+			watch = []string{"WATCH", "passing"}
+			between = append(between, plain("SET", "passing", "v"), plain("DEL", "passing"))
+		}
 		for _, s := range between {
 			watch = append(watch, keysOf(s.command)...)
-			if s.command[0] == "MSETEX" { // with a past time, so does this one
-				watch = []string{"WATCH", "untouched"}
-				break
-			}
 		}
 		steps = append([]step{plain(watch...)}, between...)
 	}
@@ -190,6 +193,9 @@ func (g *randomCommands) command(forms []string, isInScript bool) []step {
 		return []step{plain("SMEMBERS", key).as(before), s, plain("SMEMBERS", key).as(after), plain("TTL", key), plain("DEL", key)}
 	case args[0] == "DELIFEQ" && len(args) == 3 && g.oneIn(3): // the value rarely matches by chance
 		return []step{plain("SET", key, args[2], "XX"), s}
+	case args[0] == "MOVE" && len(args) == 3 && g.oneIn(4): // the usual keys are mostly in both databases, or in neither
+		fresh := fmt.Sprint("fresh", g.IntN(1000))
+		return []step{plain("SET", fresh, "v"), plain("MOVE", fresh, args[2])}
 	case args[0] == "MSETEX": // Valkey stores values with a past time, and DBSIZE counts them until they are read
 		return []step{s, plain(append([]string{"MGET", "spare"}, keysOf(args)...)...)}
 	case args[0] == "SRANDMEMBER":

@@ -9,8 +9,7 @@ import (
 	"testing"
 )
 
-// wrappers are scripts that run ARGV as a command, and return its reply. None fails after a write, because only
-// Holdfast would undo that.
+// wrappers are scripts that run ARGV as a command, and return its reply.
 var wrappers = []string{
 	`return redis.call(unpack(ARGV))`,
 	`return redis.pcall(unpack(ARGV))`,
@@ -20,6 +19,13 @@ var wrappers = []string{
 	`local ok, r = pcall(redis.call, unpack(ARGV)) if ok then return r end return redis.error_reply(r)`,
 }
 
+// failingWrappers run ARGV as a command and then fail, so that only later commands show the effect.
+var failingWrappers = []string{
+	`redis.pcall(unpack(ARGV)) return redis.error_reply('LATE failure')`,
+	`redis.pcall(unpack(ARGV)) error('late failure')`,
+	`redis.pcall(unpack(ARGV)) redis.call('GET')`,
+}
+
 const constantScript = `return {1, "two", 3.5, true, false}`
 
 func digestOf(script string) string {
@@ -27,7 +33,7 @@ func digestOf(script string) string {
 }
 
 func loadScripts() (steps []step) {
-	for _, script := range append([]string{constantScript}, wrappers...) {
+	for _, script := range slices.Concat([]string{constantScript}, wrappers, failingWrappers) {
 		steps = append(steps, plain("SCRIPT", "LOAD", script))
 	}
 	return steps
@@ -38,6 +44,9 @@ func (g *randomCommands) wrap(command []string) step {
 	keys := keysOf(command)
 	name := g.pick("EVAL", "EVAL", "EVAL", "EVALSHA", "EVALSHA", "EVALSHA", "EVAL_RO", "EVALSHA_RO")
 	script := g.pick(wrappers...)
+	if g.oneIn(4) && command[0] != "SPOP" { // the check of SPOP needs its reply
+		script = g.pick(failingWrappers...)
+	}
 	if name == "EVALSHA" || name == "EVALSHA_RO" {
 		script = digestOf(script)
 	}
