@@ -42,13 +42,17 @@ var faultBugs = []bug{
 	{name: "expired-grants", noticedBy: "isolate", edits: edit("dataplane/internal/replication/replica/read.go",
 		"return v != nil && now < v.GrantUntil()", "return v != nil && v.GrantUntil() != 0")},
 	{name: "redis-unchecked-write", noticedBy: "restart node", edits: edit("dataplane/internal/api/redis/plan.go",
-		"t.Checks = append(t.Checks, check)", "_ = check")},
+		"t.Checks = append(t.Checks, v.check())", "_ = v.check()")},
 	// Most failovers end within a command's timeout, so the timeout is shorter too.
 	{name: "redis-unknown-as-rejected", noticedBy: "pause node", edits: append(
 		edit("dataplane/internal/api/redis/failure.go", `"OUTCOMEUNKNOWN "`, `"TRYAGAIN "`),
 		edit("dataplane/internal/api/request/call.go", "deadline: s.Backend.Now().Add(timeout)", "deadline: s.Backend.Now().Add(timeout / 5)")...)},
-	{name: "redis-one-wave", noticedBy: "restart node", edits: edit("dataplane/internal/api/redis/schedule.go",
-		"if previous != noStep && s.positions[previous]", "after = 0\nif previous != noStep && s.positions[previous]")},
+	{name: "redis-order-by-slot", noticedBy: "restart node", edits: edit("dataplane/internal/api/redis/pipeline.go",
+		"p.conn.port == ClusterPort || p.conn.server.limits.OrderBySlot", "true")},
+	{name: "redis-unconfirmed-read", noticedBy: "restart node", edits: edit("dataplane/internal/api/redis/reads.go",
+		"if err == nil && !v.isSameVersion(again) {", "if false {")},
+	{name: "redis-inexact-watch", noticedBy: "restart node", edits: edit("dataplane/internal/api/redis/multi.go",
+		"if !v.isSameVersion(&value{etag: w.etag, absence: w.absence}) {", "if v.etag != w.etag {")},
 	{name: "data-race", noticedBy: "kill everything", isRace: true, edits: edit("cmd/holdfast/node.go",
 		"	config := dataplane.Config{\n", "	go func() { c.Zone = \"\" }()\n	config := dataplane.Config{\n")},
 	// The bug shows only if a whole write fits between the replies of two nodes, so one node is slow.
