@@ -44,7 +44,8 @@ func runBatch(attempts []*attempt) {
 		return
 	}
 
-	for _, a := range attempts {
+	// The cause may pass, so the rest of a very long batch gets another try.
+	for _, a := range attempts[:min(len(attempts), usualRound)] {
 		a.mustRunAlone = true
 	}
 	first.runAlone()

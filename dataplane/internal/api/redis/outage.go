@@ -14,7 +14,7 @@ import (
 
 const (
 	// outageShare is the part of the timeout that a command gets in a lasting outage. It is enough for a round trip,
-	// because a partition that accepts no writes may still serve reads.
+	// in case the outage has just ended.
 	outageShare = 128
 	// outageMemory is how long a node remembers an outage after the last command that it has failed.
 	outageMemory = time.Minute
@@ -34,7 +34,7 @@ func (s *Server) noteOutage(a *attempt) {
 	}
 
 	o := &outage{epochs: map[partition.ID]partition.Epoch{}, until: s.backend.Now().Add(outageMemory)}
-	if known := s.outage.Load(); known != nil && s.isInOutage(a.job.keys) {
+	if known := s.outage.Load(); known != nil && s.isInOutage(a.job) {
 		o.epochs = known.epochs // a brief wait says nothing about the other partitions
 	} else {
 		for i := range m.Partitions {
@@ -46,8 +46,8 @@ func (s *Server) noteOutage(a *attempt) {
 	s.outage.Store(o)
 }
 
-// isInOutage reports whether one of the keys is still in the outage that noteOutage has recorded.
-func (s *Server) isInOutage(keys [][]byte) bool {
+// isInOutage reports whether a key of the job is still in the outage that noteOutage has recorded.
+func (s *Server) isInOutage(j *job) bool {
 	o := s.outage.Load()
 	if o == nil || s.backend.Now() >= o.until {
 		return false
@@ -57,8 +57,12 @@ func (s *Server) isInOutage(keys [][]byte) bool {
 		return false
 	}
 
-	return slices.ContainsFunc(keys, func(key []byte) bool {
+	return slices.ContainsFunc(j.keys, func(key []byte) bool {
 		c := &m.Partitions[partition.Of(key, len(m.Partitions))]
+		hasPrimary := c.Primary != "" && s.backend.NodeState(c.Primary) == "live"
+		if j.isRead() && hasPrimary { // a partition with too few replicas for writes still serves reads
+			return false
+		}
 		epoch, wasDown := o.epochs[c.ID]
 		return wasDown && epoch == c.Epoch && !s.requests.AcceptsWrites(c)
 	})
@@ -66,4 +70,4 @@ func (s *Server) isInOutage(keys [][]byte) bool {
 
 // isHopeless reports whether a job should wait only briefly. A client that sends one command at a time delays nobody
 // else, so it keeps its whole timeout.
-func (p *pipeline) isHopeless(j *job) bool { return p.hasPipelined && p.conn.server.isInOutage(j.keys) }
+func (p *pipeline) isHopeless(j *job) bool { return p.hasPipelined && p.conn.server.isInOutage(j) }

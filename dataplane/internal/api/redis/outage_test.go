@@ -46,3 +46,16 @@ func TestFailoverDuringOtherOutageIsAwaited(t *testing.T) {
 		c.pipeline("SET b 1 -> +OK\n SET {d}slow 1 -> +OK")
 	})
 }
+
+func TestReadKeepsItsTimeoutWhileOnlyWritesAreDown(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		m := fakeMap(2, "n1", "n1", "n2", "n3")
+		m.Partitions[3].MinInSync = 4
+		n.partitionMap.Store(m)
+
+		c := n.dial(StandalonePort)
+		c.pipeline("SET b 1 -> +OK\n SET {a}unreachable 1 -> -TRYAGAIN ...")
+		c.pipeline("SET b 1 -> +OK\n GET {a}slow -> nil")
+	})
+}
