@@ -3,7 +3,9 @@ package redis
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
@@ -76,7 +78,7 @@ func readVersions(call *request.Call, values []*value, use func(v, again *value,
 		for i, v := range chunk {
 			b.ops[i] = replica.Operation{Action: replica.Get, Key: v.key, MaxValueSize: request.SizeOnly}
 		}
-		call.ReadVersions(b.ops, b.results)
+		call.ReadVersions(b.ops, b.results, func(i int) bool { return !chunk[i].exists })
 
 		for i, v := range chunk {
 			again = value{}
@@ -149,16 +151,17 @@ func (l loader) loadAtOneMoment(values []*value) error {
 
 		// A copy without a version could not be confirmed across the read of the busy keys.
 		busy, quiet := divide(values, func(v *value) bool { return isBusy[v] || v.lacksVersion() })
-		if mayLock && locks >= maxPartialLocks && fitsTransaction(values) {
+		if mayLock && locks >= maxPartialLocks && fitsTransaction(len(values), sizeOf(values)) {
 			busy, quiet = values, nil
 		}
 		isOverdue := try >= maxUnlockedTries || l.call.TimeLeft() < lockAt
-		fits := fitsTransaction(busy)
+		bytes := sizeOf(busy)
+		fits := fitsTransaction(len(busy), bytes)
 		l.forget(busy, heldBefore+dataBytes(quiet))
 
 		if mayLock && isOverdue && len(busy) > 1 && fits {
 			locks++
-			err = l.loadTogether(busy)
+			err = l.memory.server.lockedReads.load(l, busy, bytes)
 			if err == nil {
 				unconfirmed, latest = quiet, nil
 				continue
@@ -192,13 +195,16 @@ func divide(values []*value, matches func(*value) bool) (matching, others []*val
 	return matching, others
 }
 
-// fitsTransaction reports whether one transaction can read the keys of copies, given their latest sizes.
-func fitsTransaction(values []*value) bool {
-	bytes := 0
+// sizeOf returns the size of the values that copies have found, including omitted ones.
+func sizeOf(values []*value) (bytes int) {
 	for _, v := range values {
 		bytes += len(v.data) + v.omittedSize
 	}
-	return len(values) <= transaction.MaxKeys && bytes <= transaction.MaxBytes
+	return bytes
+}
+
+func fitsTransaction(keys, bytes int) bool {
+	return keys <= transaction.MaxKeys && bytes <= transaction.MaxBytes
 }
 
 // forget empties copies for another read. Afterwards, the job holds the given bytes of values.
@@ -207,6 +213,133 @@ func (l loader) forget(values []*value, held int) {
 		*v = value{key: v.key}
 	}
 	l.memory.dropTo(held)
+}
+
+// Locks are exclusive, so hundreds of readers of the same hot keys would time out if each took its own. A reader whose
+// busy keys overlap with those of another on its node therefore joins the next shared read, which is one transaction
+// for the keys of all its readers. It begins after they have joined, so its moment lies within each of their commands.
+
+// lockedReads lets a node's readers of busy keys share transactions. It is safe for concurrent use.
+type lockedReads struct {
+	keys keysInUse
+
+	mu       sync.Mutex
+	open     *sharedRead   // the read that has not begun yet, or nil; guarded by mu
+	lastDone chan struct{} // that of the newest read, or nil; guarded by mu
+}
+
+// A sharedRead is led by its first reader, whose time and memory it uses.
+type sharedRead struct {
+	values map[string]*value
+	bytes  int // the expected size of the values
+
+	previous chan struct{} // the read begins when this is closed; nil if it is the node's first
+	done     chan struct{}
+	isLoaded bool // valid once done is closed
+}
+
+// load is like loader.loadTogether. bytes is the expected size of the values.
+func (r *lockedReads) load(l loader, values []*value, bytes int) error {
+	hashes := map[uint64]bool{}
+	for _, v := range values {
+		hashes[hashOf(v.key)] = true
+	}
+	overlaps := r.keys.add(hashes)
+	defer r.keys.remove(hashes)
+	if !overlaps {
+		return l.loadTogether(values)
+	}
+
+	for {
+		shared, isLeader := r.join(values, bytes)
+		if isLeader {
+			return r.lead(l, shared, values)
+		}
+		if !awaitClose(shared.done, l.call) {
+			return errQueueTimeout
+		}
+		if shared.isLoaded { // otherwise the leader has failed, perhaps for reasons of its own
+			return shared.copyTo(l, values)
+		}
+	}
+}
+
+// join adds keys to the open read, or opens another if they do not fit.
+func (r *lockedReads) join(values []*value, bytes int) (shared *sharedRead, isLeader bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.open == nil || !r.open.tryAdd(values, bytes) {
+		r.open = &sharedRead{values: map[string]*value{}, previous: r.lastDone, done: make(chan struct{})}
+		r.open.tryAdd(values, bytes)
+		r.lastDone = r.open.done
+		isLeader = true
+	}
+	return r.open, isLeader
+}
+
+// tryAdd adds the keys of copies if there is room, which there always is for the first reader.
+func (s *sharedRead) tryAdd(values []*value, bytes int) bool {
+	added, _ := divide(values, func(v *value) bool { return s.values[string(v.key)] == nil })
+	if len(added) == 0 {
+		return true
+	}
+	isFull := len(s.values)+len(added) > maxGroupKeys || s.bytes+bytes > maxReadTogether
+	if isFull && len(s.values) > 0 {
+		return false
+	}
+
+	for _, v := range added {
+		s.values[string(v.key)] = &value{key: v.key}
+	}
+	s.bytes += bytes * len(added) / len(values)
+	return true
+}
+
+func (r *lockedReads) lead(l loader, shared *sharedRead, own []*value) error {
+	defer close(shared.done)
+	isNext := shared.previous == nil || awaitClose(shared.previous, l.call)
+
+	r.mu.Lock()
+	if r.open == shared {
+		r.open = nil
+	}
+	r.mu.Unlock()
+
+	if !isNext {
+		return errQueueTimeout
+	}
+	if err := l.loadTogether(slices.Collect(maps.Values(shared.values))); err != nil {
+		return err
+	}
+	shared.isLoaded = true
+	for _, v := range own {
+		*v = *shared.values[string(v.key)]
+	}
+	return nil
+}
+
+// copyTo gives a reader values of its own, because only the leader holds memory for the shared ones.
+func (s *sharedRead) copyTo(l loader, values []*value) error {
+	for _, v := range values {
+		found := s.values[string(v.key)]
+		if err := l.memory.hold(len(found.data), ownTime(l.call)); err != nil {
+			return err
+		}
+		*v = *found
+		v.data = slices.Clone(found.data)
+	}
+	return nil
+}
+
+// awaitClose reports whether a channel is closed within the time of a call.
+func awaitClose(c chan struct{}, call *request.Call) bool {
+	select {
+	case <-c:
+		return true
+	case <-time.After(call.TimeLeft()):
+		return false
+	}
 }
 
 // read runs a command that changes nothing.
@@ -218,6 +351,10 @@ func (a *attempt) read() error {
 	return a.evaluate(values, ownTime(&a.call))
 }
 
+// readsAsTransaction reports whether the job is an EXEC or a script with several keys. Their limits are those of a
+// transaction, whether or not they write.
+func (j *job) readsAsTransaction() bool { return j.withLimits != nil && len(j.keys) > 1 }
+
 func (a *attempt) loadForRead(values []*value) error {
 	l := a.loader()
 	switch j := a.job; {
@@ -226,6 +363,8 @@ func (a *attempt) loadForRead(values []*value) error {
 		return l.fill(values[0], &op, &request.Result{Response: replica.Response{OmittedSize: j.hint.size}})
 	case j.isSplit || len(values) <= 1:
 		return l.loadSeparately(values)
+	case j.readsAsTransaction():
+		return l.loadTogether(values)
 	case j.slot != severalSlots && len(values) <= transaction.MaxKeys: // the primary can read all keys in one operation
 		if err := l.loadTogether(values); !errors.Is(err, errTooLarge) {
 			return err
@@ -269,7 +408,11 @@ func nextRun(attempts []*attempt) []*attempt {
 		j := a.job
 		keys += len(j.keys)
 		bytes += j.hint.size
-		if j.hint.isAlone || keys > maxOperations || bytes > maxRunBytes || !a.server.requests.MayTryTurn(j.keys) {
+		isFull := keys > maxOperations || bytes > maxRunBytes
+		if isFull || j.hint.isAlone || j.readsAsTransaction() {
+			return attempts[:i]
+		}
+		if !a.server.requests.MayTryTurn(j.keys) { // a known outage must not delay the earlier replies
 			return attempts[:i]
 		}
 	}
@@ -405,9 +548,10 @@ func (m *runMember) tryEnd() bool {
 		return false
 	}
 
-	err := m.memory.hold(dataBytes(m.distinct), noWait)
+	withoutWait := timeLimit{call: &m.call}
+	err := m.memory.hold(dataBytes(m.distinct), withoutWait)
 	if err == nil {
-		err = m.evaluate(m.values, noWait)
+		err = m.evaluate(m.values, withoutWait)
 	}
 	if err != nil {
 		m.leave(err)
@@ -417,16 +561,14 @@ func (m *runMember) tryEnd() bool {
 	return true
 }
 
-// mayDeleteNothing reports whether the job is a DEL that needs locks only if one of its keys exists. A caller that may
-// not read all keys always pays for the locks, because the latency would tell it whether they existed.
-func (j *job) mayDeleteNothing() bool {
-	isDel := j.name == "del" || j.name == "unlink"
-	return isDel && j.slot == severalSlots && !j.isSplit && !j.hidesAbsence
-}
-
 // deleteAcrossSlots runs an atomic DEL. Caches mostly delete keys that are missing, which is only a read. If even one
 // key exists, all need locks, because another client could otherwise create a key and then still see the existing one.
 func (a *attempt) deleteAcrossSlots() {
+	if a.job.hidesAbsence { // the latency would tell the caller whether keys exist that it may not read
+		a.writeAcrossSlots()
+		return
+	}
+
 	began := time.Now()
 	areAbsent, err := a.areAllAbsent()
 	switch {
@@ -437,7 +579,7 @@ func (a *attempt) deleteAcrossSlots() {
 		a.reply = resp.Int(0)
 		a.end(nil)
 	default:
-		a.writeAlone()
+		a.writeAcrossSlots()
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -386,4 +387,57 @@ func TestUnavailableKeyFailsOnlyItsRead(t *testing.T) {
 			}
 		})
 	}
+}
+
+// sendAll sends each command on a connection of its own, one after the other, and returns the replies.
+func (n *testNode) sendAll(commands ...string) (replies []string) {
+	var conns []testConn
+	for _, command := range commands {
+		conns = append(conns, n.dial(StandalonePort).write(command+"\n"))
+	}
+	for _, c := range conns {
+		replies = append(replies, c.receive().String())
+	}
+	return replies
+}
+
+func TestReadersOfHotKeysShareLocks(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		n.latency.Store(int64(time.Millisecond))
+		n.keepChanging(0, "a", "b")
+		for _, reply := range n.sendAll(slices.Repeat([]string{"MGET a b"}, 50)...) {
+			if values := strings.Fields(strings.Trim(reply, "[]")); len(values) != 2 || values[0] != values[1] {
+				t.Errorf("got %s, want two equal values", reply)
+			}
+		}
+		if locks := n.countSent(replica.Prepare); locks > 5 {
+			t.Errorf("got %d locks for 50 readers, want at most 5", locks)
+		}
+	})
+}
+
+func TestOverlappingDelsShareOneCommit(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		for _, key := range []string{"a", "b", "c", "d"} {
+			n.put(key, []byte("1"))
+		}
+		n.latency.Store(int64(time.Millisecond))
+
+		// The second MSET keeps the queue busy until all DELs wait in it.
+		got := n.sendAll("MSET a 2 {b}x 2", "MSET a 3 {b}x 3", "DEL a b", "DEL a b c", "DEL a b c d")
+		slices.Sort(got)
+		total := 0
+		for _, reply := range got[2:] {
+			count, _ := strconv.Atoi(strings.TrimPrefix(reply, ":"))
+			total += count
+		}
+		if total != 4 {
+			t.Errorf("got %q, want each of 4 keys counted once", got)
+		}
+		if commits := n.countSent(replica.Decide); commits != 3 {
+			t.Errorf("got %d commits, want 2 for the MSETs and 1 for the DELs", commits)
+		}
+	})
 }

@@ -130,7 +130,8 @@ type Server struct {
 	cursors        cursors
 	queues         queues
 	conflicts      conflicts // other clients have recently changed these keys between a job's read and its write
-	msets          keysInUse
+	mergeable      keysInUse // the keys of MSETs and DELs across slots
+	lockedReads    lockedReads
 	pipelines      keysInUse // the keys of the pipelines that want to commit a batch as one transaction
 	outage         atomic.Pointer[outage]
 	newestMap      mapAge

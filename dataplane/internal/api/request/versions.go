@@ -7,11 +7,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ReadVersions is like Do for Gets that need only the versions of their keys, including absent ones. Such reads only
-// prepare or confirm other operations, so the metrics and the load statistics do not count them as requests.
-func (c *Call) ReadVersions(ops []replica.Operation, results []Result) {
+// ReadVersions is like Do for Gets that need only the versions of their keys. mayBeAbsent reports whether the operation
+// at an index needs a version even if its key has no value. Such reads only prepare or confirm other operations, so the
+// metrics and the load statistics do not count them as requests.
+func (c *Call) ReadVersions(ops []replica.Operation, results []Result, mayBeAbsent func(i int) bool) {
 	versions := *c
-	versions.readsVersions = true
+	versions.mayBeAbsent = mayBeAbsent
 	if err := versions.run(ops, results); err != nil {
 		for i := range results {
 			results[i] = Result{Failure: err}
@@ -19,11 +20,12 @@ func (c *Call) ReadVersions(ops []replica.Operation, results []Result) {
 	}
 }
 
-// Up to cluster version 4, the response to a forwarded Get has no room for the version of an absent key. The response
-// to an Inspect has one (X11), so ReadVersions forwards that instead, although it must pass the primary's executor.
+func (c *Call) readsVersions() bool { return c.mayBeAbsent != nil }
 
-func (c *Call) mustInspect(m *partition.Map) bool {
-	return c.readsVersions && m.ClusterVersion < partition.ClusterVersion5
+// mustInspect reports whether the Get at an index is forwarded as an Inspect (X11). Below cluster version 5, only the
+// response to that has a version for an absent key. A Get is better otherwise, because it waits for no commit.
+func (c *Call) mustInspect(m *partition.Map, i int) bool {
+	return m.ClusterVersion < partition.ClusterVersion5 && c.readsVersions() && c.mayBeAbsent(i)
 }
 
 // inspectionOf returns the Inspect that asks whether the key of a Get is absent.

@@ -8,24 +8,27 @@ import (
 // that overlaps with another one on its node therefore waits in a common queue, whose leader merges all waiting MSETs
 // into one transaction. Because they are concurrent and read nothing, they may all take effect at one moment, in the
 // order of the queue.
+//
+// DELs use the same queue. They are merged only with each other, because a watch would otherwise miss the delete of a
+// key that is set again.
 
-// msetQueue names the queue of overlapping MSETs. It is not the keySet of any command, because no key is empty.
-const msetQueue keySet = "\x00"
+// mergeQueue names the queue of overlapping MSETs and DELs. It is not the keySet of any command, because no key is empty.
+const mergeQueue keySet = "\x00"
 
-// runMSetAcrossSlots runs an MSET, together with the others on this node if it shares a key with one of them.
-func (a *attempt) runMSetAcrossSlots() {
+// writeAcrossSlots runs an MSET or a DEL, together with the others on this node if it shares a key with one of them.
+func (a *attempt) writeAcrossSlots() {
 	s := a.server
 	keys := hashesOf(a.job.keys)
-	overlaps := s.msets.add(keys)
-	defer s.msets.remove(keys)
+	overlaps := s.mergeable.add(keys)
+	defer s.mergeable.remove(keys)
 
-	// An MSET with an unavailable key stays out of the queue, because it would make the others fail.
+	// A write with an unavailable key stays out of the queue, because it would make the others fail.
 	if !overlaps || !s.requests.MayTryTurn(a.job.keys) {
 		a.writeAlone()
 		return
 	}
 	c := newChain(a)
-	c.isOverlappingMSet = true
+	c.isOverlappingWrite = true
 	s.queues.run(c)
 }
 
@@ -39,12 +42,12 @@ func (a *attempt) writeAlone() {
 	a.endWithResult(&op, do(&a.call, op))
 }
 
-// leadMSets commits the chain's MSET together with the waiting ones. If nothing is written, it retries alone, because
+// leadMerge commits the chain's write together with the waiting ones. If nothing is written, it retries alone, because
 // another job may have been the cause.
-func (c *chain) leadMSets() {
+func (c *chain) leadMerge() {
 	leader := c.attempts[0]
 	g := newQueuedGroup(c)
-	switch err := g.runMSets(); {
+	switch err := g.runMerged(); {
 	case leader.isDone:
 	case len(g.members) > 1 && leader.call.TimeLeft() > 0:
 		leader.writeAlone()
@@ -53,35 +56,38 @@ func (c *chain) leadMSets() {
 	}
 }
 
-// runMSets is like run for MSETs, which need no copies. Each of them waits as a chain of one job.
-func (g *queuedGroup) runMSets() error {
+// runMerged is like run for MSETs or DELs, which need no copies. Each of them waits as a chain of one job.
+func (g *queuedGroup) runMerged() error {
 	defer g.dissolve()
 
 	merged := mergedWrites{indexes: map[string]int{}}
 	merged.add(g.leader.job.write.Then)
-	if g.chains[0].queue == msetQueue { // an outage can move the leader to a queue that also contains other commands
-		// Each MSET is merged as it is taken, because it reduces the room for the next one.
+	if g.chains[0].queue == mergeQueue { // an outage can move the leader to a queue that also contains other commands
+		// Each write is merged as it is taken, because it reduces the room for the next one.
 		g.takeWaiting(func(c *chain) bool {
-			writes := c.attempts[0].job.write.Then
-			if !merged.hasRoomFor(writes) {
+			j := c.attempts[0].job
+			if j.deletes() != g.leader.job.deletes() || !merged.hasRoomFor(j.write.Then) {
 				return false
 			}
-			merged.add(writes)
+			merged.add(j.write.Then)
 			return true
 		})
 	}
 	for _, c := range g.chains {
-		a := c.attempts[0]
-		a.reply = a.job.replyTo(&transaction.Result{FailedCheck: transaction.NoFailedCheck})
-		g.members = append(g.members, member{attempt: a, hasChanges: true})
+		g.members = append(g.members, member{attempt: c.attempts[0], hasChanges: true})
 	}
 
-	const logsDelete = false // an MSET deletes nothing
+	const logsDelete = false // a transaction always does, and there are several keys
 	op, err := operationFor(&transaction.Transaction{Then: merged.writes}, logsDelete)
 	if err != nil {
 		return err
 	}
-	_, err = g.write(op)
+	result, err := g.write(op)
+	if err == nil {
+		for _, m := range g.members {
+			m.reply = m.job.replyTo(merged.takeResult(m.job.write.Then, &result))
+		}
+	}
 	if mayBeApplied(err) {
 		g.endMembers(err)
 	}
@@ -127,4 +133,15 @@ func (m *mergedWrites) add(writes []transaction.Op) {
 		m.indexes[string(w.Key)] = len(m.writes)
 		m.writes = append(m.writes, w)
 	}
+}
+
+// takeResult returns one job's share of the merged result. Only the first DEL of a key finds that it existed.
+func (m *mergedWrites) takeResult(writes []transaction.Op, all *transaction.Result) *transaction.Result {
+	own := &transaction.Result{FailedCheck: transaction.NoFailedCheck}
+	for i := range writes {
+		result := &all.Operations[m.indexes[string(writes[i].Key)]]
+		own.Operations = append(own.Operations, *result)
+		result.Existed = false
+	}
+	return own
 }
