@@ -16,7 +16,8 @@ import (
 type key struct {
 	name      []byte
 	partition partition.ID
-	etags     []entry.ETag // the last few ETags that clients have seen
+	etags     []entry.ETag  // the last few ETags that clients have seen
+	absences  []seenAbsence // all versions of its absence that clients have seen
 }
 
 func (k *key) rememberETag(tag entry.ETag) {
@@ -212,6 +213,9 @@ func (c *call) checkOutcome(resp *replica.Response) {
 		return
 	}
 
+	if c.outcome == callAbsent && resp.Absence.IsKnown {
+		w.maybeWatch(c.key, resp.Absence)
+	}
 	if c.outcome != callUnknown && c.outcome != callNotApplied {
 		if c.sequence != 0 && !w.mayChangeLineage() {
 			c.key.rememberETag(entry.ETag{Lineage: resp.Lineage, Sequence: c.sequence})

@@ -103,7 +103,7 @@ func (c *coordinator) runLeader(term uint64) {
 			ClusterID:      "simulated",
 			Application:    "holdfast",
 			Settings:       w.settings,
-			ClusterVersion: oldBinary,
+			ClusterVersion: w.profile.oldBinary(),
 		}
 		c.propose(create, ignoreResult)
 	case !m.Placed():

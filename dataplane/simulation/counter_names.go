@@ -196,6 +196,7 @@ var counterNames = [counters]string{
 	secondaryLists:          "of these at a secondary",
 	transactionsApplied:     "transactions that changed keys",
 	transactionsDecided:     "transactions that changed nothing",
+	absencesChecked:         "commits whose keys had to stay absent",
 	watchesSynced:           "watches that had all contents",
 	watchesResumed:          "watches that continued at a cursor",
 	watchesRestarted:        "watches that had to begin again",

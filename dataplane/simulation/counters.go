@@ -211,6 +211,7 @@ const (
 	secondaryLists
 	transactionsApplied
 	transactionsDecided
+	absencesChecked
 	watchesSynced
 	watchesResumed
 	watchesRestarted

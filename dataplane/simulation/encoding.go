@@ -86,7 +86,7 @@ func recodeAt[M protocol.Message](c *codec, clusterVersion partition.ClusterVers
 }
 
 // recodeRegistration encodes a registration, decodes it, and turns it into the coordinators' command.
-func (c *codec) recodeRegistration(r state.RegisterNode) state.RegisterNode {
+func (c *codec) recodeRegistration(clusterVersion partition.ClusterVersion, r state.RegisterNode) state.RegisterNode {
 	m := protocol.Register{
 		Node:                r.Node,
 		Replicas:            r.Replicas,
@@ -99,7 +99,7 @@ func (c *codec) recodeRegistration(r state.RegisterNode) state.RegisterNode {
 		StartsEmpty:         r.StartsEmpty,
 		ClusterVersion:      r.ClusterVersion,
 	}
-	m = recodeAt(c, oldBinary, m) // a node encodes a registration in the newest format that both sides know
+	m = recodeAt(c, clusterVersion, m) // a node encodes a registration in the newest format that both sides know
 
 	return state.RegisterNode{
 		Node:                m.Node,

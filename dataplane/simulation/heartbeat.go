@@ -19,7 +19,7 @@ func (p *process) heartbeat() {
 	p.maintainMapStream()
 	p.reportIfMapFrozen()
 
-	report := recodeAt(w.codec, oldBinary, protocol.Heartbeat{Report: p.healthReport()}).Report
+	report := recodeAt(w.codec, w.profile.oldBinary(), protocol.Heartbeat{Report: p.healthReport()}).Report
 	for _, c := range w.raft.coordinators {
 		w.net.send(p.n.index, c.index, func() {
 			if c.up {

@@ -66,7 +66,7 @@ func (w *world) newSpare() *node {
 	n := w.newNode(w.profile.nodes)
 	n.id = ""
 	if w.profile.upgrades {
-		n.binary = newBinary
+		n.binary = w.profile.newBinary()
 	}
 	return n
 }

@@ -19,6 +19,8 @@ type profile struct {
 	keys      int
 	clockSkew bool // the nodes' clocks run at different rates
 	upgrades  bool // the cluster mixes old and new binaries
+	// fromPreviousRelease means that the upgrade leads to the latest cluster version, rather than to the trial one.
+	fromPreviousRelease bool
 	networkProfile
 	processProfile
 	replicationProfile
@@ -118,6 +120,7 @@ func drawProfile(s *scheduler) (p profile, settings partition.Settings, timings 
 		p.faultWeights[kindCoordinatorsRestored] = max(1, p.faultWeights[kindCoordinatorsRestored])
 	}
 	p.upgrades = s.chance(0.3)
+	p.fromPreviousRelease = p.upgrades && s.chance(0.5)
 	p.faultWeights[kindUpgrade] = s.oneOf(10, 30) // an upgrade takes many steps
 	p.dropImpossibleFaults()
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // Recording contains what the processes of a schedule wrote. Each release archives a few, which later builds must read.
@@ -36,10 +37,11 @@ func recordMessage[K any](c *codec, family string, kind K, body []byte) []byte {
 	return body
 }
 
-// finishRecording adds the logs. It returns nil if the schedule is not recorded, or has raised the cluster version.
+// finishRecording adds the logs. It returns nil if the schedule is not recorded, or has used another cluster version
+// than the latest.
 func (w *world) finishRecording() *Recording {
 	r := w.codec.recording
-	if r == nil || w.commandChecker.highestClusterVersion != oldBinary {
+	if r == nil || w.profile.fromPreviousRelease || w.commandChecker.highestClusterVersion != partition.LatestClusterVersion {
 		return nil
 	}
 

@@ -107,14 +107,18 @@ func (r *reference) transact(e *entry.Entry) {
 	}
 	c.committedAs = e
 
-	want, writes := r.at(r.moment()).evaluate(c.transaction)
-	if got, err := transaction.DecodeResult([]byte(e.Result().Details)); err != nil || !sameResult(got, want) {
+	got, err := transaction.DecodeResult([]byte(e.Result().Details))
+	want, writes := r.at(r.moment()).evaluate(c.transaction, got.FailedCheck)
+	if err != nil || !sameResult(got, want) {
 		w.fail(violation.WrongResult, "%s commits with the result %+v (error %v), want %+v", c, got, err, want)
 	}
 
 	for _, v := range writes {
 		v.sequence = awaitsFinish
 		r.commits[e] = append(r.commits[e], r.write(v))
+	}
+	if got.FailedCheck == transaction.NoFailedCheck && slices.ContainsFunc(c.transaction.Checks, isStayedAbsent) {
+		w.coverage[absencesChecked]++
 	}
 	if e.Kind == entry.Decide {
 		w.coverage[transactionsSpanning]++
@@ -151,6 +155,9 @@ func (r *reference) checkResponse(c *call, resp *replica.Response) {
 		r.checkAcknowledged(c, resp)
 	case !c.isWrite():
 		r.checkRead(c)
+		if resp.Absence.IsKnown {
+			r.checkAbsence(c, resp.Absence)
+		}
 	default: // groundTruth.checkResponse has checked the write of a single key
 	}
 }
@@ -187,11 +194,35 @@ func (r *reference) checkRead(c *call) {
 	r.w.fail(kind, "%s returns sequence %d, which the reference store has not had since the call", c, c.sequence)
 }
 
+// seenAbsence is the version of an absent key that a read has returned.
+type seenAbsence struct {
+	entry.Absence
+	moment uint64 // when the client received it
+}
+
+// checkAbsence checks that the version of an absent key does not overlap one from before the key's last write (rule R3).
+func (r *reference) checkAbsence(c *call, absence entry.Absence) {
+	var writtenAt uint64
+	for _, v := range r.versions[string(c.key.name)] {
+		if v.since <= c.startMoment {
+			writtenAt = v.since
+		}
+	}
+
+	for _, earlier := range c.key.absences {
+		if earlier.moment < writtenAt && absence.Overlaps(earlier.Absence) {
+			r.w.fail(violation.StaleRead, "%s returns the absence %+v, which overlaps %+v although the key was written in between",
+				c, absence, earlier.Absence)
+		}
+	}
+	c.key.absences = append(c.key.absences, seenAbsence{Absence: absence, moment: r.moment()})
+}
+
 // checkDecided checks a transaction that has written nothing.
 func (r *reference) checkDecided(c *call, resp *replica.Response) {
 	got, err := transaction.DecodeResult(resp.Value)
 	fits := err == nil && r.fitsSince(c, func(store contents) bool {
-		want, writes := store.evaluate(c.transaction)
+		want, writes := store.evaluate(c.transaction, got.FailedCheck)
 		return len(writes) == 0 && sameResult(got, want)
 	})
 	if !fits {

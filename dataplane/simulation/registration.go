@@ -104,7 +104,7 @@ func (p *process) registration() state.RegisterNode {
 	}
 	r.Settings = p.n.disk.settings
 	r.Replicas = p.reportedCopies
-	return p.n.w.codec.recodeRegistration(r)
+	return p.n.w.codec.recodeRegistration(p.n.w.profile.oldBinary(), r)
 }
 
 // hasConnectionTo reports whether the process that the map names for the newcomer's node is

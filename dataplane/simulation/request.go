@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 const (
@@ -36,6 +37,8 @@ func (q *request) world() *world { return q.p.n.w }
 type attempt struct {
 	q  *request
 	to int // the index of the primary's machine
+
+	wantsAbsence bool // as the primary has decoded it from a forwarded operation
 }
 
 // handleCall starts a client's request at this node.
@@ -171,6 +174,7 @@ func (q *request) send(d routing.Decision) {
 	op.Attempt = d.Attempt
 	op.LowestOpen = p.lowestOpen()
 	op.Tag = a
+	op.SetClusterVersion(p.currentMap.ClusterVersion)
 	w.closures.noteAttempt(op.Request, p.currentMap)
 
 	w.logf("%s sends %s to %s in epoch %d", p.n.id, q, d.To, d.Epoch)
@@ -202,6 +206,10 @@ func (q *request) forward(a *attempt, op replica.Operation) {
 		receiver := other.process
 		receiver.later(0, func() {
 			received := w.codec.decodeOperation(body, receiver.now())
+			if received.WantsAbsence && !receiver.checkClusterVersion(partition.ClusterVersion5, "a read") {
+				return
+			}
+			a.wantsAbsence = received.WantsAbsence
 			received.Tag = a
 			receiver.execute(received)
 		})
@@ -261,6 +269,7 @@ func (p *process) sendResponse(a *attempt, resp replica.Response) {
 
 	w := p.n.w
 	q := a.q
+	resp.OmitAbsence(a.wantsAbsence)
 	resp = w.codec.recodeResponse(resp)
 	w.net.sendOnce(p.n.index, q.p.n.index, func() {
 		q.p.later(0, func() {

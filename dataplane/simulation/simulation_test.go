@@ -133,7 +133,7 @@ func TestSchedulesMeetRareEvents(t *testing.T) {
 		staleLeaders, staleProposals, raftLeasesLost, commandsLost, oldMapsStreamed, mapStreamsMoved,
 		proposalsDropped, entriesSlowed, learnersPaused, slowNodesFound, slowDisksFound,
 		valuesExpired, localReadsWithTTL, readsNearExpiry, valuesRefreshed, expiriesKept, listsMade, secondaryLists, transactionsApplied, transactionsDecided,
-		batchesFiltered, pollsHurried, pollsRejected,
+		absencesChecked, batchesFiltered, pollsHurried, pollsRejected,
 		watchesSynced, watchesResumed, watchesRestarted, changesWatched, pointsInTimeFound, holdsOver, holdsWithoutLease,
 		transactionsSpanning, transactionsRetried, readsWithoutLocks, readsWithLocks, lockedKeyReads, responsesVoted, responsesAborted, responsesDuplicate,
 		locksAborted, locksOverdue, locksPreempted, transactionGets, commitRecordsOverdue, recoveriesEarly,

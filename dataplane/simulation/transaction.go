@@ -3,10 +3,13 @@ package simulation
 import (
 	"math"
 	"strconv"
+	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // The shape of random transactions.
@@ -14,6 +17,7 @@ const (
 	meanSpanningKeys = 3   // about this many keys are drawn from all partitions
 	readOnlyChance   = 0.3 // applied to a whole transaction across partitions, and to each branch
 	skippedKeyChance = 0.4 // a branch leaves out one of the transaction's keys
+	watchChance      = 0.3 // a read that misses its key is followed by a transaction that checks the absence
 )
 
 // drawTransaction makes the call a random transaction on any keys, or on those of its key's partition.
@@ -40,6 +44,26 @@ func (c *call) drawTransaction(maySpan bool) {
 	t.Else = c.drawBranch(keys, isReadOnly || w.chance(readOnlyChance))
 	t.ReturnCurrent = !transaction.Writes(t.Else) && w.chance(0.5)
 	c.useTransaction(t)
+}
+
+// maybeWatch acts as the WATCH of a Redis client: a while after a read has missed a key, a transaction requires that the
+// key has stayed absent. Because the simulator's checks compare only sequences, the lineage must stay the same.
+func (w *world) maybeWatch(k *key, absence entry.Absence) {
+	isSupported := w.raft.machine.Map().ClusterVersion >= partition.ClusterVersion5
+	if !isSupported || w.mayChangeLineage() || !w.chance(watchChance) {
+		return
+	}
+
+	w.after(w.drawDuration(2*time.Second), func() {
+		if w.healed {
+			return
+		}
+		c := &call{w: w, index: len(w.calls), key: k, timeout: 10 * time.Second}
+		c.drawTransaction(w.profile.spanning > 0)
+		c.transaction.Checks = []transaction.Check{transaction.AbsentSince(k.name, absence)}
+		c.useTransaction(c.transaction)
+		w.sendCall(c, w.nodes[w.pick(w.profile.nodes)])
+	})
 }
 
 func (c *call) useTransaction(t *transaction.Transaction) {

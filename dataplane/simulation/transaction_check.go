@@ -42,7 +42,7 @@ func (t *groundTruth) checkTransaction(c *call, resp *replica.Response) {
 func (t *groundTruth) checkLoggedTransaction(c *call, got *transaction.Result, sequence uint64) {
 	w := t.w
 	w.coverage[transactionsApplied]++
-	want, writes := t.contentsAt(sequence - 1).evaluate(c.transaction)
+	want, writes := t.contentsAt(sequence-1).evaluate(c.transaction, got.FailedCheck)
 	if !sameResult(got, want) {
 		w.fail(violation.WrongResult, "%s has result %+v at sequence %d, want %+v", c, got, sequence, want)
 	}
@@ -59,7 +59,7 @@ func (t *groundTruth) checkUnloggedTransaction(c *call, got *transaction.Result)
 	w := t.w
 	w.coverage[transactionsDecided]++
 	for at := c.partitionSeenBefore; at <= uint64(len(t.log)); at++ {
-		want, writes := t.contentsAt(at).evaluate(c.transaction)
+		want, writes := t.contentsAt(at).evaluate(c.transaction, got.FailedCheck)
 		if len(writes) > 0 || !sameResult(got, want) {
 			continue
 		}

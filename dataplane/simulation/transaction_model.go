@@ -22,13 +22,18 @@ func (v keyVersion) satisfies(c *transaction.Check) bool {
 		return v.present && v.sequence == c.ETag.Sequence
 	case transaction.HasValue:
 		return v.present && bytes.Equal(v.value, c.Value)
+	case transaction.StayedAbsent:
+		return !v.present && v.sequence <= c.ETag.Sequence
 	}
 	return false
 }
 
+func isStayedAbsent(c transaction.Check) bool { return c.Condition == transaction.StayedAbsent }
+
 // evaluate returns the result of a transaction, and the writes of its branch. It shares no code with the product.
-func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Result, []keyVersion) {
-	result, branch := versionOf.chooseBranch(tx)
+// reported is the check that has failed in the product. The model accepts that for StayedAbsent, which may always fail.
+func (versionOf contents) evaluate(tx *transaction.Transaction, reported int) (*transaction.Result, []keyVersion) {
+	result, branch := versionOf.chooseBranch(tx, reported)
 
 	// A branch uses each key at most once, so every operation sees the state from before the transaction.
 	var writes []keyVersion
@@ -66,11 +71,12 @@ func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Re
 }
 
 // chooseBranch returns the result of a transaction's checks, and the branch to run: Else if any check fails.
-func (versionOf contents) chooseBranch(tx *transaction.Transaction) (*transaction.Result, []transaction.Op) {
+func (versionOf contents) chooseBranch(tx *transaction.Transaction, reported int) (*transaction.Result, []transaction.Op) {
 	for i := range tx.Checks {
 		c := &tx.Checks[i]
 		current := versionOf(c.Key)
-		if current.satisfies(c) {
+		failsWithoutNeed := i == reported && isStayedAbsent(*c)
+		if current.satisfies(c) && !failsWithoutNeed {
 			continue
 		}
 

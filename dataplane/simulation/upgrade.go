@@ -11,14 +11,19 @@ import (
 )
 
 // The simulator is compiled with support for the next cluster version, and plays both the old and the new build. A
-// process of the old build announces that it supports only oldBinary, and rejects data of a higher cluster version.
+// process of the old build announces that it supports only its cluster version, and rejects data of a higher one.
 func init() { partition.EnableTrialClusterVersion() }
 
-// The highest cluster versions of the two binaries.
-const (
-	oldBinary = partition.LatestClusterVersion
-	newBinary = partition.TrialClusterVersion
-)
+// oldBinary returns the highest cluster version of the schedule's old binary, at which its cluster begins.
+func (p *profile) oldBinary() partition.ClusterVersion {
+	if p.fromPreviousRelease {
+		return partition.OldestSupportedClusterVersion
+	}
+	return partition.LatestClusterVersion
+}
+
+// newBinary returns the highest cluster version of the schedule's new binary.
+func (p *profile) newBinary() partition.ClusterVersion { return p.oldBinary() + 1 }
 
 const (
 	startsUpgradedChance  = 0.8 // a machine runs the new binary from the start
@@ -36,9 +41,9 @@ const (
 // drawBinary returns the binary that is installed on a machine when the schedule begins.
 func (p *profile) drawBinary(s *scheduler) partition.ClusterVersion {
 	if p.upgrades && s.chance(startsUpgradedChance) {
-		return newBinary
+		return p.newBinary()
 	}
-	return oldBinary
+	return p.oldBinary()
 }
 
 // stepUpgrade takes one step of a rolling upgrade. Occasionally it rolls a machine back, and otherwise it upgrades
@@ -46,6 +51,7 @@ func (p *profile) drawBinary(s *scheduler) partition.ClusterVersion {
 // or waits until the coordinators raise the version themselves.
 func (w *world) stepUpgrade(n *node) {
 	w.coverage[faultUpgrade]++
+	oldBinary, newBinary := w.profile.oldBinary(), w.profile.newBinary()
 	m := w.raft.machine.Map()
 	upgrade := w.raft.machine.Upgrade()
 	oldNode := slices.IndexFunc(w.regularNodes(), func(other *node) bool { return other.binary == oldBinary })
@@ -96,7 +102,7 @@ func (c *coordinator) install(binary partition.ClusterVersion) {
 // rejectOldBinary counts a binary that is too old for its data, and returns the one that an operator installs instead.
 func (w *world) rejectOldBinary() partition.ClusterVersion {
 	w.coverage[oldBinariesRejected]++
-	return newBinary
+	return w.profile.newBinary()
 }
 
 // restartIfTooOld restarts the process with the new binary if it is too old for a map, and reports whether it does.
@@ -170,7 +176,7 @@ func (c *coordinator) restartIfTooOld() {
 	}
 
 	c.binary = w.rejectOldBinary()
-	c.highestClusterVersion = newBinary
+	c.highestClusterVersion = c.binary
 	w.after(0, func() {
 		if w.allowsFaults() {
 			c.crash()

@@ -90,6 +90,8 @@ var twoPhaseRules = []rule{
 		"r.respondToKnownPrepare(op) || r.respondToKnownIdempotencyKey(op)", "r.respondToKnownPrepare(op)"}}},
 	{"X13 a transaction of gets reads once", violation.WrongResult, []edit{{twoPhaseDir + "local_read.go",
 		"r.first = slices.Clone(verdicts)\n", "r.first = slices.Clone(verdicts)\nif true {\nr.concludeWithValues()\nreturn\n}\n"}}},
+	{"X13 two absences are always equal", violation.WrongResult, []edit{{replicaDir + "operation.go",
+		"r.Absence.Overlaps(other.Absence)", "r.Outcome == other.Outcome"}}},
 	{"B5 a backup drops all locks", violation.Backup, []edit{{entryDir + "decision.go",
 		"branch := decisions.Of(e.Step())\n", "branch := decisions.Of(e.Step())\n\t\t\tbranch = Abort\n"}}},
 	{"B5 a backup applies all locks", violation.Backup, []edit{{entryDir + "decision.go",

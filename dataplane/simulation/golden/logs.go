@@ -54,7 +54,7 @@ func Record(schedules int, dir string) (*Logs, error) {
 			return nil, fmt.Errorf("%s: %s", result.Replay(), result.Failure)
 		}
 		if result.Recording == nil {
-			continue // the schedule has reached the trial cluster version, which no release writes
+			continue // the schedule has used another cluster version than that of this release
 		}
 		if err := l.addSchedule(result.Recording, dir); err != nil {
 			return nil, fmt.Errorf("seed %d: %w", seed, err)
