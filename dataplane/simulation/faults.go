@@ -132,15 +132,20 @@ func (w *world) injectSlowDisk(n *node) {
 
 // applyBackpressure leaves a node short of memory or disk space for a while, even across restarts.
 func (w *world) applyBackpressure(n *node) {
-	w.coverage[faultBackpressure]++
-	n.backpressureSince = w.now
 	d := w.drawDuration(4 * time.Second)
 
 	// Draw any combination of shortages. Half of the time, replace it with one of the two strongest slowdowns.
-	n.backpressure = replica.Backpressure(1 + w.pick(int(replica.AllBackpressure)))
+	b := replica.Backpressure(1 + w.pick(int(replica.AllBackpressure)))
 	if w.pick(2) == 0 { // simulated clients write too little for the lower levels
-		n.backpressure = replica.NoBackpressure.WithSlowdown(replica.MaxSlowdown - replica.Slowdown(w.pick(2)))
+		b = replica.NoBackpressure.WithSlowdown(replica.MaxSlowdown - replica.Slowdown(w.pick(2)))
 	}
+	w.setBackpressure(n, b, d)
+}
+
+func (w *world) setBackpressure(n *node, b replica.Backpressure, d time.Duration) {
+	w.coverage[faultBackpressure]++
+	n.backpressure = b
+	n.backpressureSince = w.now
 
 	w.logf("%s is short of memory or disk space (%d) for %v", n.id, n.backpressure, d)
 	n.reportBackpressure()

@@ -3,6 +3,8 @@ package simulation
 import (
 	"testing"
 	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
 // scenario is a situation in which systems like this one have lost data or availability. Its
@@ -100,6 +102,16 @@ var scenarios = []scenario{
 		w.profile.idempotent = 0
 		w.profile.conditional = 0
 		w.profile.callInterval = 40 * time.Millisecond
+
+		// Random shortages rarely leave a primary with a full disk and enough memory, so fill all disks first.
+		startFaults := w.startFaults
+		w.startFaults = func() {
+			const fullFor = 3 * time.Second
+			for _, n := range w.regularNodes() {
+				w.setBackpressure(n, replica.DiskPressure, fullFor)
+			}
+			w.after(fullFor, startFaults)
+		}
 	}, valuesRenewedOnFullDisk},
 	{"slowed writes", transactional(only(kindBackpressure)), responsesSlowed},
 	{"locks move to another node", transactional(elastic(only(kindDrain, kindWipedDisk, kindBackpressure))), snapshotsInstalled},
