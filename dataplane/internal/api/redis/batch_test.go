@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
@@ -95,6 +96,26 @@ func TestDenialFailsOnlyItsCommand(t *testing.T) {
 	withNode(t, authorized, func(_ *testing.T, n *testNode) {
 		n.dialWriter().pipeline(numbered("SET before# 1 -> +OK\n", 4) + "GET before1 -> -NOPERM ...\n" +
 			numbered("SET after# 1 -> +OK\n", 4))
+	})
+}
+
+func TestRateLimitSparesEarlierCommandsAndLaterReads(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(_ *testing.T, n *testNode) {
+		token, text := access.NewToken(access.TokenRandomness{254})
+		token.Role = "limited"
+		n.changePolicy(access.SetRole{Role: access.Role{
+			Name:   token.Role,
+			Grants: []access.Grant{{Verbs: access.Read | access.Write}},
+			Limits: access.Limits{WrittenBytes: 100},
+		}})
+		n.changePolicy(access.CreateToken{Token: token})
+
+		c := n.dialWith(text)
+		c.pipeline(numbered("SET key# 1 -> +OK\n", 4) + "SET data " + strings.Repeat("v", 1000) + ` -> -...
+			GET key1    -> "1"
+			SET ready 1 -> -TRYAGAIN an earlier command ...`)
+		c.run(`MGET key4 data ready -> ["1" nil nil]`)
 	})
 }
 

@@ -77,7 +77,7 @@ var errorCodes = map[request.Kind]string{
 // later ones of its pipeline are rejected.
 func (c *conn) errorReply(err error, slot int) resp.Reply {
 	if isRetryable(err) && !c.isCompletingExec() {
-		c.pipeline.rejectLaterCommands()
+		c.pipeline.rejectLaterCommands(err)
 	}
 	return c.safeReply(err, slot)
 }

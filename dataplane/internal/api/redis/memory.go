@@ -101,7 +101,7 @@ func (m *commandMemory) cover() bool {
 	ok := m.reservation.Grow(c.ctx, m.needed(), timeout)
 	c.timeWaited += time.Since(began)
 	if !ok {
-		c.pipeline.rejectLaterCommands()
+		c.pipeline.rejectLaterCommands(request.ErrOverloaded)
 	}
 	return ok
 }

@@ -29,7 +29,8 @@ func overtakes(t *testing.T, port Port, isBySlot bool, commands string) (hasOver
 			if op.Action.IsTurn() || (request.IsRead(op) && !strings.Contains(commands, "GET")) {
 				return // the operation only prepares a write
 			}
-			isFast, isSlow := strings.Contains(keys, "fast"), strings.Contains(keys, "slow")
+			isFast := strings.Contains(keys, "fast")
+			isSlow := strings.Contains(keys, "slow")
 			hasOvertaken = hasOvertaken || (hasBegun && isSlow && !isFast)
 			hasBegun = hasBegun || isFast
 		}
