@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"maps"
@@ -155,13 +156,13 @@ func (l loader) loadAtOneMoment(values []*value) error {
 			busy, quiet = values, nil
 		}
 		isOverdue := try >= maxUnlockedTries || l.call.TimeLeft() < lockAt
-		bytes := sizeOf(busy)
-		fits := fitsTransaction(len(busy), bytes)
+		size := sizeOf(busy)
+		fits := fitsTransaction(len(busy), size)
 		l.forget(busy, heldBefore+dataBytes(quiet))
 
 		if mayLock && isOverdue && len(busy) > 1 && fits {
 			locks++
-			err = l.memory.server.lockedReads.load(l, busy, bytes)
+			err = l.memory.server.lockedReads.load(l, busy, size)
 			if err == nil {
 				unconfirmed, latest = quiet, nil
 				continue
@@ -196,15 +197,15 @@ func divide(values []*value, matches func(*value) bool) (matching, others []*val
 }
 
 // sizeOf returns the size of the values that copies have found, including omitted ones.
-func sizeOf(values []*value) (bytes int) {
+func sizeOf(values []*value) (size int) {
 	for _, v := range values {
-		bytes += len(v.data) + v.omittedSize
+		size += len(v.data) + v.omittedSize
 	}
-	return bytes
+	return size
 }
 
-func fitsTransaction(keys, bytes int) bool {
-	return keys <= transaction.MaxKeys && bytes <= transaction.MaxBytes
+func fitsTransaction(keys, size int) bool {
+	return keys <= transaction.MaxKeys && size <= transaction.MaxBytes
 }
 
 // forget empties copies for another read. Afterwards, the job holds the given bytes of values.
@@ -238,8 +239,8 @@ type sharedRead struct {
 	isLoaded bool // valid once done is closed
 }
 
-// load is like loader.loadTogether. bytes is the expected size of the values.
-func (r *lockedReads) load(l loader, values []*value, bytes int) error {
+// load is like loader.loadTogether. The values are expected to have the given size, in bytes.
+func (r *lockedReads) load(l loader, values []*value, size int) error {
 	hashes := map[uint64]bool{}
 	for _, v := range values {
 		hashes[hashOf(v.key)] = true
@@ -251,7 +252,7 @@ func (r *lockedReads) load(l loader, values []*value, bytes int) error {
 	}
 
 	for {
-		shared, isLeader := r.join(values, bytes)
+		shared, isLeader := r.join(values, size)
 		if isLeader {
 			return r.lead(l, shared, values)
 		}
@@ -265,13 +266,13 @@ func (r *lockedReads) load(l loader, values []*value, bytes int) error {
 }
 
 // join adds keys to the open read, or opens another if they do not fit.
-func (r *lockedReads) join(values []*value, bytes int) (shared *sharedRead, isLeader bool) {
+func (r *lockedReads) join(values []*value, size int) (shared *sharedRead, isLeader bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if r.open == nil || !r.open.tryAdd(values, bytes) {
+	if r.open == nil || !r.open.tryAdd(values, size) {
 		r.open = &sharedRead{values: map[string]*value{}, previous: r.lastDone, done: make(chan struct{})}
-		r.open.tryAdd(values, bytes)
+		r.open.tryAdd(values, size)
 		r.lastDone = r.open.done
 		isLeader = true
 	}
@@ -279,12 +280,12 @@ func (r *lockedReads) join(values []*value, bytes int) (shared *sharedRead, isLe
 }
 
 // tryAdd adds the keys of copies if there is room, which there always is for the first reader.
-func (s *sharedRead) tryAdd(values []*value, bytes int) bool {
+func (s *sharedRead) tryAdd(values []*value, size int) bool {
 	added, _ := divide(values, func(v *value) bool { return s.values[string(v.key)] == nil })
 	if len(added) == 0 {
 		return true
 	}
-	isFull := len(s.values)+len(added) > maxGroupKeys || s.bytes+bytes > maxReadTogether
+	isFull := len(s.values)+len(added) > maxGroupKeys || s.bytes+size > maxReadTogether
 	if isFull && len(s.values) > 0 {
 		return false
 	}
@@ -292,7 +293,7 @@ func (s *sharedRead) tryAdd(values []*value, bytes int) bool {
 	for _, v := range added {
 		s.values[string(v.key)] = &value{key: v.key}
 	}
-	s.bytes += bytes * len(added) / len(values)
+	s.bytes += size * len(added) / len(values)
 	return true
 }
 
@@ -386,7 +387,8 @@ const maxRunBytes = 256 << 10
 // readHint is what a run has learned about a job that it could not end.
 type readHint struct {
 	size    int  // the size of the job's only value, if that exceeds its share
-	isAlone bool // the job would hold up a run, for example because its key is hot or unavailable
+	isFirst bool // the job's only key is hot, so the job should begin a run, where it needs no confirmation
+	isAlone bool // the job would hold up any run, for example because a key is unavailable
 }
 
 // readInOrder ends the first of a connection's consecutive reads, and as many further ones as can run with it. Each
@@ -403,13 +405,13 @@ func readInOrder(attempts []*attempt) {
 
 // nextRun returns the first attempts that may run together, which may be none.
 func nextRun(attempts []*attempt) []*attempt {
-	keys, bytes := 0, 0
+	keys, size := 0, 0
 	for i, a := range attempts {
 		j := a.job
 		keys += len(j.keys)
-		bytes += j.hint.size
-		isFull := keys > maxOperations || bytes > maxRunBytes
-		if isFull || j.hint.isAlone || j.readsAsTransaction() {
+		size += j.hint.size
+		isFull := keys > maxOperations || size > maxRunBytes
+		if isFull || (j.hint.isFirst && i > 0) || j.hint.isAlone || j.readsAsTransaction() {
 			return attempts[:i]
 		}
 		if !a.server.requests.MayTryTurn(j.keys) { // a known outage must not delay the earlier replies
@@ -443,7 +445,9 @@ func readRun(attempts []*attempt) {
 	half := call.Within(call.TimeLeft() / 2)
 	unordered, latest := loadRun(&half, members)
 	half = call.Within(call.TimeLeft() / 2)
-	if changed := confirm(&half, unordered, latest); len(changed) > 0 {
+	changed := confirm(&half, unordered, latest)
+	if len(changed) > 0 {
+		changed = retryHotKey(&half, unordered, changed)
 		for i := range members {
 			members[i].noteDoubts(changed)
 		}
@@ -502,6 +506,32 @@ func loadRun(call *request.Call, members []runMember) (unordered []*value, lates
 	return copies[ordered:usable], onlyForwarded(copies[:usable], b.results)
 }
 
+// retryHotKey saves a run in which only one key has changed, however many jobs read it. All of them get the result of a
+// new read, across which the other keys are confirmed again. It returns the remaining doubts.
+func retryHotKey(call *request.Call, values []*value, changed doubts) doubts {
+	var key []byte
+	for v, err := range changed {
+		if !errors.Is(err, errChanged) || (key != nil && !bytes.Equal(v.key, key)) {
+			return changed
+		}
+		key = v.key
+	}
+	hot, quiet := divide(values, func(v *value) bool { return bytes.Equal(v.key, key) })
+	if slices.ContainsFunc(quiet, (*value).lacksVersion) { // it could not be confirmed across the new read
+		return changed
+	}
+
+	r := do(call, replica.Operation{Action: replica.Get, Key: key, MaxValueSize: minShare})
+	if r.Failure != nil || r.Response.OmittedSize > 0 {
+		return changed
+	}
+	for _, v := range hot {
+		*v = value{key: v.key}
+		v.setFrom(&r.Response)
+	}
+	return confirm(call, quiet, nil)
+}
+
 // sizeLimit returns the size up to which the job may receive each value. It reserves only free memory.
 func (m *runMember) sizeLimit() int {
 	if size := m.job.hint.size; size > 0 && m.memory.reserve(size, noWait) == nil {
@@ -530,7 +560,12 @@ func (m *runMember) take(results []request.Result) {
 
 func (m *runMember) noteDoubts(unconfirmed doubts) {
 	for _, v := range m.distinct {
-		if err := unconfirmed[v]; err != nil {
+		switch err := unconfirmed[v]; {
+		case err == nil:
+		case errors.Is(err, errChanged) && len(m.distinct) == 1:
+			m.err = err
+			m.job.hint.isFirst = true
+		default:
 			m.leave(err)
 		}
 	}

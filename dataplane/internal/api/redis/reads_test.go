@@ -323,9 +323,10 @@ func gets(keys []string) (commands []string) {
 func TestCostOfPipelinedReads(t *testing.T) {
 	t.Parallel()
 	const count = 128
-	someHot := keysWith("k", count)
+	oneHot, twoHot := keysWith("k", count), keysWith("k", count)
 	for i := 0; i < count; i += 8 {
-		someHot[i] = "hot"
+		oneHot[i] = "hot0"
+		twoHot[i] = fmt.Sprint("hot", i/8%2)
 	}
 
 	for name, test := range map[string]struct {
@@ -338,8 +339,9 @@ func TestCostOfPipelinedReads(t *testing.T) {
 		"local, large":   {keysWith("local", count), 100 << 10, 2 * count, 0},
 		"large":          {keysWith("k", count), 100 << 10, 3 * count, 1 + count},
 		"very large":     {keysWith("k", count), 300 << 10, 2 * count, 1 + count},
-		"some are hot":   {someHot, 1, 4 * count, 2 + 3*count/8},
-		"only a hot key": {slices.Repeat([]string{"hot"}, count), 1, 3 * count, 1 + count},
+		"one is hot":     {oneHot, 1, 3 * count, 4},
+		"two are hot":    {twoHot, 1, 4 * count, 2 + 2*count/8},
+		"only a hot key": {slices.Repeat([]string{"hot0"}, count), 1, 2 * count, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -348,7 +350,7 @@ func TestCostOfPipelinedReads(t *testing.T) {
 				for _, key := range test.keys {
 					n.put(key, data)
 				}
-				n.keepChanging(0, "hot")
+				n.keepChanging(0, "hot0", "hot1")
 				n.latency.Store(int64(time.Millisecond))
 
 				replies, times := n.readAll(gets(test.keys)...)
@@ -440,4 +442,30 @@ func TestOverlappingDelsShareOneCommit(t *testing.T) {
 			t.Errorf("got %d commits, want 2 for the MSETs and 1 for the DELs", commits)
 		}
 	})
+}
+
+// Each operation raises the counter in a, and one of them also copies it to b.
+func TestPipelinedReadsOfHotKeyNeverGoBack(t *testing.T) {
+	t.Parallel()
+	for changeAt := range 12 {
+		withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+			count := 0
+			n.set("b", "0")
+			n.before = func(*replica.Operation) {
+				count++
+				n.set("a", strconv.Itoa(count))
+				if count == changeAt {
+					n.set("b", strconv.Itoa(count))
+				}
+			}
+
+			got, _ := n.readAll("GET c", "GET a", "GET b", "GET a", "GET b")
+			first, _ := strconv.Atoi(got[1])
+			second, _ := strconv.Atoi(got[3])
+			missesChange := func(a int, b string) bool { return changeAt > 0 && a >= changeAt && b == "0" }
+			if second < first || missesChange(first, got[2]) || missesChange(second, got[4]) {
+				t.Errorf("change at %d: got %q, which no order of the reads explains", changeAt, got)
+			}
+		})
+	}
 }
