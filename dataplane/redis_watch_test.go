@@ -49,7 +49,8 @@ func TestRedisWatchOfMissingKey(t *testing.T) {
 	transactions := []struct{ command, reply string }{{"GET @", "[nil]"}, {"GET other", "[nil]"}, {"SET @3 1", "[+OK]"}}
 
 	atEachClusterVersion(t, func(c *testCluster) {
-		watcher, other := c.dialRedis("n1"), c.dialRedis("n2")
+		watcher := c.dialRedis("n1")
+		other := c.dialRedis("n2")
 		for _, test := range cases {
 			for i := range watchedKeys {
 				run := func(conn *redistest.Conn, script string) {

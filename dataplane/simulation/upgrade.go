@@ -51,7 +51,8 @@ func (p *profile) drawBinary(s *scheduler) partition.ClusterVersion {
 // or waits until the coordinators raise the version themselves.
 func (w *world) stepUpgrade(n *node) {
 	w.coverage[faultUpgrade]++
-	oldBinary, newBinary := w.profile.oldBinary(), w.profile.newBinary()
+	oldBinary := w.profile.oldBinary()
+	newBinary := w.profile.newBinary()
 	m := w.raft.machine.Map()
 	upgrade := w.raft.machine.Upgrade()
 	oldNode := slices.IndexFunc(w.regularNodes(), func(other *node) bool { return other.binary == oldBinary })

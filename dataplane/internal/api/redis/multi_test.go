@@ -40,7 +40,8 @@ func TestWatchNoticesValueOfEarlierJobsInGroup(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		const begin = "WATCH a -> +OK\n MULTI -> +OK\n APPEND a x -> +QUEUED"
-		inGroup, afterGroup := n.dial(StandalonePort).run(begin), n.dial(StandalonePort).run(begin)
+		inGroup := n.dial(StandalonePort).run(begin)
+		afterGroup := n.dial(StandalonePort).run(begin)
 
 		others := n.inOneGroup("a", "APPEND a y", "GETDEL a")
 		inGroup.write("EXEC\n")
