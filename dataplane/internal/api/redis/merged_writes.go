@@ -12,7 +12,7 @@ import (
 // DELs use the same queue. They are merged only with each other, because a watch would otherwise miss the delete of a
 // key that is set again.
 
-// mergeQueue names the queue of overlapping MSETs and DELs. It is not the keySet of any command, because no key is empty.
+// mergeQueue names the queue of overlapping MSETs and DELs. No command has this keySet, because no key is empty.
 const mergeQueue keySet = "\x00"
 
 // writeAcrossSlots runs an MSET or a DEL, together with the others on this node if it shares a key with one of them.

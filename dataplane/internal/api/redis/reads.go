@@ -105,7 +105,7 @@ func onlyForwarded(values []*value, results []request.Result) (latest *value) {
 	return latest
 }
 
-// A command whose keys have changed tries again, in ways that become more expensive and more certain.
+// A command whose keys have changed tries again: first without locks, then with some, and finally with all.
 const (
 	// maxUnlockedTries and maxUnlockedTime limit the tries that only read the changed keys again. They delay no writer,
 	// and usually suffice even for a hot key, which changes only once per commit.
@@ -135,7 +135,8 @@ func (l loader) loadAtOneMoment(values []*value) error {
 	isBusy := map[*value]bool{}
 	unconfirmed := values
 	mayLock := true
-	for try, locks := 1, 0; ; try++ {
+	locks := 0
+	for try := 1; ; try++ {
 		changed := confirm(l.call, unconfirmed, latest)
 		if len(changed) == 0 {
 			return nil
@@ -153,7 +154,8 @@ func (l loader) loadAtOneMoment(values []*value) error {
 		// A copy without a version could not be confirmed across the read of the busy keys.
 		busy, quiet := divide(values, func(v *value) bool { return isBusy[v] || v.lacksVersion() })
 		if mayLock && locks >= maxPartialLocks && fitsTransaction(len(values), sizeOf(values)) {
-			busy, quiet = values, nil
+			busy = values
+			quiet = nil
 		}
 		isOverdue := try >= maxUnlockedTries || l.call.TimeLeft() < lockAt
 		size := sizeOf(busy)
@@ -164,7 +166,8 @@ func (l loader) loadAtOneMoment(values []*value) error {
 			locks++
 			err = l.memory.server.lockedReads.load(l, busy, size)
 			if err == nil {
-				unconfirmed, latest = quiet, nil
+				unconfirmed = quiet
+				latest = nil
 				continue
 			}
 			if l.call.TimeLeft() <= 0 {
@@ -405,7 +408,7 @@ func readInOrder(attempts []*attempt) {
 
 // nextRun returns the first attempts that may run together, which may be none.
 func nextRun(attempts []*attempt) []*attempt {
-	keys, size := 0, 0
+	var keys, size int
 	for i, a := range attempts {
 		j := a.job
 		keys += len(j.keys)
@@ -487,7 +490,7 @@ func loadRun(call *request.Call, members []runMember) (unordered []*value, lates
 	}
 	call.Do(b.ops, b.results)
 
-	next, ordered, usable := 0, 0, 0 // these count copies
+	var next, ordered, usable int // these count copies
 	for i := range members {
 		m := &members[i]
 		first := next

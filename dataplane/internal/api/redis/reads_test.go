@@ -231,7 +231,8 @@ func TestDelOfWriterAlwaysTakesLocks(t *testing.T) {
 	t.Parallel()
 	withNode(t, authorized, func(t *testing.T, n *testNode) {
 		n.dialWith(n.newToken(access.Write, "")).run("DEL a b -> :2")
-		if reads, locks := n.localReads.Load(), n.countSent(replica.Prepare); reads != 0 || locks != 1 {
+		reads := n.localReads.Load()
+		if locks := n.countSent(replica.Prepare); reads != 0 || locks != 1 {
 			t.Errorf("got %d reads and %d locks, want 0 and 1", reads, locks)
 		}
 	})
@@ -323,7 +324,8 @@ func gets(keys []string) (commands []string) {
 func TestCostOfPipelinedReads(t *testing.T) {
 	t.Parallel()
 	const count = 128
-	oneHot, twoHot := keysWith("k", count), keysWith("k", count)
+	oneHot := keysWith("k", count)
+	twoHot := keysWith("k", count)
 	for i := 0; i < count; i += 8 {
 		oneHot[i] = "hot0"
 		twoHot[i] = fmt.Sprint("hot", i/8%2)
