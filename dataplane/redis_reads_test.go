@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // With five nodes, each reads some keys from its own replicas and forwards the others.
@@ -92,4 +93,19 @@ func TestRedisLargeReadsAreAtomic(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A new primary without enough replicas cannot commit its first entry, but it serves reads.
+func TestRedisReadsOfMissingKeysNeedNoCommit(t *testing.T) {
+	t.Parallel()
+	keys := strings.Join(numberedKeys(24, 0), " ")
+	atEachClusterVersion(t, func(c *testCluster) {
+		for _, id := range []partition.NodeID{"n2", "n3"} {
+			c.stop(id)
+			c.removeFromInSync(id)
+		}
+		<-time.After(10 * time.Second) // the new primaries get their leases
+
+		c.runRedis(c.dialRedis("n1"), "EXISTS "+keys+" -> :0\n WATCH "+keys+" -> +OK")
+	})
 }

@@ -180,6 +180,8 @@ func (r *replica) isReadyFor(op *Operation) bool {
 	case Get: // a new primary cannot tell whether its uncommitted entries were acknowledged (T3)
 		isInDoubt := r.role == Committing && r.newest.byKey[string(op.Key)] != nil
 		return r.role >= Committing && r.hasLease() && !isInDoubt
+	case Inspect: // it stands in for a Get at cluster version 4, so it must not need a commit either (T3)
+		return r.role == Serving || (r.role == Committing && r.hasLease() && !r.newest.hasUncommittedKeyOf(op))
 	case Resolve: // a bar lasts for one epoch, so it would not stop the Decide of a later one (X5)
 		return r.role == Serving && r.conf.Epoch >= op.Part.Step.HomeEpoch
 	case Finish, Forget:

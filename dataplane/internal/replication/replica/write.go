@@ -198,6 +198,16 @@ func (n *newestState) removeUpTo(sequence uint64) {
 	n.removedUpTo = sequence
 }
 
+// hasUncommittedKeyOf reports whether an uncommitted entry writes one of the operation's keys.
+func (n *newestState) hasUncommittedKeyOf(op *Operation) bool {
+	for key := range op.keys {
+		if n.byKey[string(key)] != nil {
+			return true
+		}
+	}
+	return false
+}
+
 // version returns the newest version of a key, uncommitted entries included. ok is false if
 // the key is absent, in which case the version carries the sequence of the uncommitted delete, or zero.
 func (n *newestState) version(key []byte) (v entry.Version, ok bool, err error) {
