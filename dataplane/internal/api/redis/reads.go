@@ -396,8 +396,15 @@ type readHint struct {
 
 // readInOrder ends the first of a connection's consecutive reads, and as many further ones as can run with it. Each
 // takes effect no earlier than the one before it. The other attempts remain unfinished, and hold no memory.
-func readInOrder(attempts []*attempt) {
+//
+// If lanes run concurrently, a first job with a large value remains unfinished too. The pipeline then runs it as a
+// single, because it reads the values of those in the order of their replies.
+func readInOrder(attempts []*attempt, hasConcurrentLanes bool) {
 	for first := attempts[0]; !first.isDone; { // each run that fails to end it leaves a stronger hint
+		if hasConcurrentLanes && first.job.hint.size > maxRunBytes {
+			first.mustRunAlone = true
+			return
+		}
 		if run := nextRun(attempts); len(run) > 1 {
 			readRun(run)
 		} else {

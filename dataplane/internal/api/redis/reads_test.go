@@ -262,7 +262,7 @@ func (n *testNode) readAll(commands ...string) (replies []string, times []time.D
 			attempts = append(attempts, &attempt{job: j, server: n.server, call: call, memory: memory})
 		}
 
-		readInOrder(attempts)
+		readInOrder(attempts, false)
 		for ; len(attempts) > 0 && attempts[0].isDone; attempts = attempts[1:] {
 			replies = append(replies, describeOutcome(attempts[0]))
 			times = append(times, time.Since(began))
@@ -468,6 +468,29 @@ func TestPipelinedReadsOfHotKeyNeverGoBack(t *testing.T) {
 			if second < first || missesChange(first, got[2]) || missesChange(second, got[4]) {
 				t.Errorf("change at %d: got %q, which no order of the reads explains", changeAt, got)
 			}
+		})
+	}
+}
+
+// The values together exceed the budget, so the lanes must not all read theirs while an earlier reply is missing.
+func TestLanesReadLargeValuesAtClientsPace(t *testing.T) {
+	t.Parallel()
+	const count = 20
+	large := strings.Repeat("v", 1<<20)
+	for name, test := range map[string]struct{ before, each string }{
+		"after two commits": {"SET b 1 -> +OK\n DEL b -> :1\n", "GET local{#}a -> @\n"},
+		"two in each slot":  {"", "GET local{#}a -> @\n GET local{#}b -> @\n"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withNode(t, request.Options{Limits: request.Limits{ResponseMemory: 16 << 20}}, func(_ *testing.T, n *testNode) {
+				n.server.limits.OrderBySlot = true
+				data := []byte(large)
+				for i := 1; i <= count; i++ {
+					n.put(fmt.Sprintf("local{%d}a", i), data)
+					n.put(fmt.Sprintf("local{%d}b", i), data)
+				}
+				n.dial(StandalonePort).pipeline(test.before + strings.ReplaceAll(numbered(test.each, count), "@", `"vvv...`))
+			})
 		})
 	}
 }
