@@ -214,3 +214,13 @@ func TestCommandsDeclareTheirMemory(t *testing.T) {
 		}
 	}
 }
+
+func (v *value) equals(other *value) bool {
+	hasSameMetadata := v.exists == other.exists && v.ttl == other.ttl && v.format == other.format
+	return hasSameMetadata && v.hasSameData(other)
+}
+
+// hasSameData compares two states of a value. Comparing only their data would miss the changes of a decoded collection.
+func (v *value) hasSameData(other *value) bool {
+	return v.changes == other.changes && bytes.Equal(v.data, other.data)
+}
