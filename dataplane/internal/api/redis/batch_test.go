@@ -151,6 +151,21 @@ func TestBatchAboveLimitIsSplit(t *testing.T) {
 	})
 }
 
+func TestFullBatchLimitsTheNext(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		const keys, size = 100, 200 << 10
+		for i := range keys {
+			n.put(fmt.Sprint("{a}", i+1), make([]byte, size))
+		}
+		n.dial(StandalonePort).pipeline(numbered(fmt.Sprintf("APPEND {a}# x -> :%d\n", size+1), keys))
+
+		if got := len(n.sent); got > 6*keys {
+			t.Errorf("got %d operations for %d keys, want at most 6 for each", got, keys)
+		}
+	})
+}
+
 // The DELs find nothing, so no commit checks their separate reads.
 func TestBatchWithoutWritesKeepsOrder(t *testing.T) {
 	t.Parallel()

@@ -181,6 +181,7 @@ func (r *round) reset() {
 	r.jobs = emptied(r.jobs)
 	r.scheduler.steps = emptied(r.scheduler.steps)
 	r.scheduler.node = nil
+	r.scheduler.maxJobs = 0
 	r.attempts = emptied(r.attempts)
 	r.hasJobForKeys = false
 	r.hasWrites = false
