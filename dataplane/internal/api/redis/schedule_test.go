@@ -72,6 +72,8 @@ func TestBatches(t *testing.T) {
 		{"one slot needs one commit", "SET {a}1 1; INCR {a}2; SET b 1", "2t 1"},
 		{"a chain counts once", "HSET a f 1; HSET a g 1; HSET a h 1; HSET a i 1; SET b 1", "4c 1"},
 		{"outer reads take no locks", "GET a; GET b; SET c 1; GET d;" + fourWrites + "GET e; GET f", "2r 6t 2r"},
+		{"many reads are not worth their locks", "SET a 1;" + numbered("GET r#;", 16) + fourWrites, "1 16r 4t"},
+		{"unless they lie between many writes", numbered("SET a# 1;"+strings.Repeat("GET r;", 9), 9), "81t 9r"},
 		{"a key in an outage runs alone", fourWrites + "SET down 1; SET a 1", "4t 1 1"},
 
 		{"a crowded key runs alone", fourWrites + "INCR crowded; SET a 1", "4t 1 1"},
