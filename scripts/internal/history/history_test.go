@@ -122,7 +122,8 @@ func TestCheck(t *testing.T) {
 			at(2, 5, Operation{Kind: Put, Value: "2", Blind: true, Pipeline: 1, Turn: 2}),
 			at(2, 5, Operation{Client: 1, Kind: Get, Found: true, Read: "2", Pipeline: 1, Turn: 1})}, true},
 		"read overtakes a write in a pipeline": {[]Operation{put1, at(2, 5, Operation{Client: 1, Kind: Get, Found: true, Read: "1"}),
-			at(2, 5, Operation{Kind: Put, Value: "2", Blind: true, Pipeline: 1, Turn: 1}), at(2, 5, Operation{Kind: Get, Found: true, Read: "1", Pipeline: 1, Turn: 2})}, false},
+			at(2, 5, Operation{Kind: Put, Value: "2", Blind: true, Pipeline: 1, Turn: 1}),
+			at(2, 5, Operation{Kind: Get, Found: true, Read: "1", Pipeline: 1, Turn: 2})}, false},
 		"writes against the order of their sequences": {[]Operation{at(0, 5, Operation{Kind: Put, Value: "1", ETag: `"0badcafe-2"`}),
 			at(0, 5, Operation{Kind: Put, Value: "2", ETag: `"0badcafe-1"`, Found: true})}, true}, // only partitionlog checks sequences
 		"same ETag for two values": {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1", ETag: "a"}),
