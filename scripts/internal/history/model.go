@@ -14,6 +14,7 @@ type content struct {
 	touched   bool          // a touch or an increment may have changed the ETag, and no response names the new one
 	mayExpire time.Duration // the time since the run began, or never
 	ttl       time.Duration // the TTL that the value was given, or 0 if it may have none
+	unread    int           // how many reads of the value the search has yet to take: see unit.countReaders
 	watchers  uint64        // the watcherBit of each client that has watched the key since it last had a value
 }
 

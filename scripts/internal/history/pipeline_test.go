@@ -1,8 +1,10 @@
 package history
 
 import (
+	"math/rand/v2"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -131,6 +133,36 @@ func TestCheckRedisGuarantees(t *testing.T) {
 		v := Check(slices.Concat(c.history...), 10*time.Second, filepath.Join(t.TempDir(), "visualization.html"))
 		if v.Result != want {
 			t.Errorf("%s: got %v, want %v", name, v.Result, want)
+		}
+	}
+}
+
+// The pipelines of many clients wait for the same failover, and then run interleaved. Each history is correct, so the
+// shortcuts of the search must not lose its order.
+func TestStalledPipelinesAreDecided(t *testing.T) {
+	t.Parallel()
+	const clients, commands = 12, 60
+	for seed := range uint64(20) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		values := map[string]string{}
+		sent := make([][]Operation, clients)
+		for i := range commands {
+			key := string(rune('a' + random.IntN(3)))
+			command := get(key, values[key])
+			if random.IntN(3) == 0 {
+				values[key] = strconv.Itoa(i)
+				command = set(key, values[key])
+			}
+			client := random.IntN(clients)
+			sent[client] = append(sent[client], command)
+		}
+
+		var history []Operation
+		for client := range sent {
+			history = append(history, pipeline(client, client, 100, sent[client]...)...)
+		}
+		if v := Check(history, time.Minute, filepath.Join(t.TempDir(), "visualization.html")); !v.Good() {
+			t.Fatalf("seed %d: got %v, want %v", seed, v.Result, porcupine.Ok)
 		}
 	}
 }

@@ -69,11 +69,13 @@ type step struct {
 // progress is the position of the next step in a chain.
 type progress struct{ chain, next int }
 
-// state is where a search stands. It is immutable.
+// state is where a search stands.
 type state struct {
 	contents []content
 	begun    []progress // sorted by chain; a chain is dropped when all its steps must have been taken
 	hasEnded bool
+	// hasRead is the only mutable part. It is set once the search has taken a read from here: see unit.take.
+	hasRead *bool
 }
 
 // steps returns the unit's operations for porcupine, in chains.
@@ -130,7 +132,7 @@ func (u *unit) take(s state, st *step) (bool, state) {
 	}
 
 	begun, isDue := st.advance(s.begun)
-	if !isDue {
+	if !isDue || *s.hasRead {
 		return false, s
 	}
 	ok, contents := u.apply(s.contents, st.input)
@@ -143,7 +145,16 @@ func (u *unit) take(s state, st *step) (bool, state) {
 	if st.Outcome == Unknown && !isNeeded && slices.Equal(contents, s.contents) {
 		return false, s
 	}
-	return true, state{contents: contents, begun: begun}
+
+	// A read that fits now loses nothing by going first. So if no order follows it, none follows this state at all.
+	isSame := func(a, b content) bool {
+		a.unread = b.unread
+		return a == b
+	}
+	mayWrite := st.IsWrite() && st.Outcome != ConditionFailed
+	maySkip := st.chain != nil && st.after < st.index
+	*s.hasRead = !mayWrite && !maySkip && !st.IsWatch && slices.EqualFunc(contents, s.contents, isSame)
+	return true, state{contents: contents, begun: begun, hasRead: new(bool)}
 }
 
 // advance returns the progress of all chains after the step, or false if it is not the step's turn.
@@ -175,7 +186,7 @@ func (st *step) advance(begun []progress) ([]progress, bool) {
 // model returns the unit as a client sees it: the contents of its keys.
 func (u *unit) model() porcupine.Model {
 	return porcupine.Model{
-		Init: func() any { return state{contents: make([]content, len(u.keys))} },
+		Init: func() any { return state{contents: make([]content, len(u.keys)), hasRead: new(bool)} },
 		Step: func(s, st, _ any) (bool, any) { return u.take(s.(state), st.(*step)) },
 		Equal: func(a, b any) bool {
 			s := a.(state)

@@ -11,6 +11,7 @@ import (
 type unit struct {
 	keys       map[string]int // the index of each key's content in the state
 	operations []*input
+	readers    map[Item]int // by key and value: see countReaders
 }
 
 // input is what an operation does to the keys of a unit.
@@ -101,7 +102,71 @@ func collect(operations []Operation) map[string]*unit {
 			units[UnitOf(o.Key)].add(&input{Operation: o})
 		}
 	}
+
+	for _, u := range units {
+		u.countReaders()
+	}
 	return units
+}
+
+// countReaders counts the reads of each value that a key can have only once. A search that replaces such a value before
+// all its reads is doomed, but would notice that only after it had tried every order of the operations in between.
+func (u *unit) countReaders() {
+	u.readers = map[Item]int{}
+	writers := map[Item]int{}
+	isIncremented := map[string]bool{}
+	mayFall := map[string]bool{} // something other than a positive increment changes the key
+	for _, in := range u.operations {
+		for _, o := range in.candidates() {
+			switch o.Kind {
+			case Get:
+				if in.Outcome == Applied && !in.IsRestored() && o.showsValue() {
+					u.readers[Item{Key: o.Key, Value: o.Read}]++
+				}
+			case Increment:
+				isIncremented[o.Key] = true
+				mayFall[o.Key] = mayFall[o.Key] || o.Delta <= 0
+			default:
+				mayFall[o.Key] = true
+				writers[Item{Key: o.Key, Value: o.Value}]++
+			}
+		}
+	}
+	maps.DeleteFunc(u.readers, func(i Item, _ int) bool { return writers[i] > 1 || (isIncremented[i.Key] && mayFall[i.Key]) })
+}
+
+// candidates returns the operations on one key each that may have run.
+func (in *input) candidates() []Operation {
+	switch t := in.Transaction; {
+	case in.Page != nil:
+		return in.reads
+	case t == nil:
+		return []Operation{*in.Operation}
+	case in.Outcome == Unknown:
+		return slices.Concat(t.Then, t.Else)
+	default:
+		return t.Branch()
+	}
+}
+
+func (o *Operation) showsValue() bool {
+	return o.Kind == Get && o.Outcome != Unknown && o.Found && !o.Blind
+}
+
+// countDown sets the number of reads that a key's value awaits after an operation. It returns false if the operation
+// replaces a value too early.
+func (u *unit) countDown(before content, o *Operation, after *content) bool {
+	if after.exists == before.exists && after.value == before.value {
+		after.unread = before.unread
+		if o.showsValue() && after.unread > 0 {
+			after.unread--
+		}
+		return true
+	}
+	if after.exists {
+		after.unread = u.readers[Item{Key: o.Key, Value: after.value}]
+	}
+	return before.unread == 0
 }
 
 // add adds an operation to the history of the unit.
@@ -174,7 +239,7 @@ func (u *unit) run(s []content, operations []Operation) (bool, []content) {
 	for i := range operations {
 		place := u.keys[operations[i].Key]
 		ok, c := next[place].step(&operations[i])
-		if !ok {
+		if !ok || !u.countDown(next[place], &operations[i], &c) {
 			return false, s
 		}
 		if c != next[place] {
