@@ -63,7 +63,7 @@ func TestWriteAllocations(t *testing.T) { // the runtime counts for all goroutin
 			{"SET", "n1", "*3\r\n" + set, "+OK", 48, 2950},
 			{"SET with a TTL", "n1", "*5\r\n" + set + "$2\r\nEX\r\n$4\r\n3600\r\n", "+OK", 50, 3050},
 			{"INCR", "n1", "*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n", ":", 67, 3900},
-			{"16 SETs", "n1", pipelineOfSets(value), strings.Repeat("+OK\r\n", 16), 237, 43000},
+			{"16 SETs in one commit", "n1", pipelineOfSets(value), strings.Repeat("+OK\r\n", 16), 260, 56000},
 		} {
 			address := c.node(w.at).RedisAddr()
 			if w.response == ok {

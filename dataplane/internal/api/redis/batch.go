@@ -76,13 +76,22 @@ type batch struct {
 func (b *batch) run() error {
 	defer b.resetUnfinished()
 	server := b.leader.server
+	now := server.backend.Now()
 
-	var keys [][]byte
+	b.byKey = make(map[string]*value, len(b.attempts))
+	b.members = make([]member, 0, len(b.attempts))
+	copies := make([]*value, 0, len(b.attempts))
+	isContended := false
 	for _, a := range b.attempts {
-		keys = append(keys, a.job.keys...)
+		for _, key := range a.job.keys {
+			if b.byKey[string(key)] == nil {
+				v := &value{key: key}
+				b.byKey[string(key)] = v
+				copies = append(copies, v)
+			}
+		}
+		isContended = isContended || server.conflicts.lowestContended(a.job.keys, now) != nil
 	}
-	_, copies := newCopies(keys)
-	isContended := server.conflicts.lowestContended(keys, server.backend.Now()) != nil
 
 	if b.needsTurn(isContended) {
 		b.turn = newTurn(server, &b.leader.call)
@@ -92,7 +101,10 @@ func (b *batch) run() error {
 		}
 	}
 
-	b.byKey = copiesByKey(b.load(copies, isContended))
+	loaded := b.load(copies, isContended)
+	for _, v := range copies[len(loaded):] {
+		delete(b.byKey, string(v.key))
+	}
 	b.evaluateJobs()
 	if len(b.members) == 0 {
 		return errNoBatch
@@ -179,11 +191,12 @@ func (b *batch) load(copies []*value, isContended bool) []*value {
 // prepareReads returns the reads of the keys that the jobs need, and the index in copies for each. It reserves free
 // memory for their values, and marks the other copies as unread.
 func (b *batch) prepareReads(copies []*value, isContended bool) (ops []replica.Operation, targets []int) {
-	needs := make(map[string]need, len(copies))
+	needs := map[*value]need{}
 	for _, a := range b.attempts {
 		for _, key := range a.job.keys {
-			if n := a.job.needFor(key, isContended); n > needs[string(key)] {
-				needs[string(key)] = n
+			v := b.byKey[string(key)]
+			if n := a.job.needFor(key, isContended); n > needs[v] {
+				needs[v] = n
 			}
 		}
 	}
@@ -192,7 +205,7 @@ func (b *batch) prepareReads(copies []*value, isContended bool) (ops []replica.O
 	ops = make([]replica.Operation, 0, len(needs))
 	for i, v := range copies {
 		op := replica.Operation{Action: replica.Get, Key: v.key, MaxValueSize: size}
-		switch n := needs[string(v.key)]; {
+		switch n := needs[v]; {
 		case n == needsNothing:
 			v.isUnread = true
 			continue
@@ -267,6 +280,7 @@ func (b *batch) evaluateJobs() {
 // dropUnusedKeys limits the commit to the keys of the jobs that have run, and ends the turn of all others.
 func (b *batch) dropUnusedKeys() {
 	isUsed := make(map[*value]bool, len(b.byKey))
+	b.copies = make([]*value, 0, len(b.byKey))
 	for _, m := range b.members {
 		for _, key := range m.job.keys {
 			v := b.byKey[string(key)]
