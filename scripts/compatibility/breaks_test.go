@@ -33,11 +33,11 @@ func TestBreakNeedsUpgradeStep(t *testing.T) {
 		{"scripts/compatibility/metrics.txt", "kept\n", "holdfast_old gauge on nodes"},
 		{documentPath, document, "in API GET /old API path removed without deprecation"},
 	} {
+		if c.path == documentPath && testing.Short() { // this case builds oasdiff
+			continue
+		}
 		t.Run(filepath.Base(c.path), func(t *testing.T) {
 			t.Parallel()
-			if c.path == documentPath && testing.Short() {
-				t.Skip("builds oasdiff")
-			}
 			r := newRelease(t)
 			r.write(c.path, c.content)
 			r.wantBreak(c.line)
