@@ -33,8 +33,8 @@ const answers = {
   'why am I getting 503': 'runbooks.html#requests-fail-with-503',
   'I keep getting 403': 'runbooks.html#requests-fail-with-401-or-403',
   'a node crashed': 'runbooks.html#a-process-died',
-  'is data encrypted at rest': 'faq.html#is-data-encrypted',
-  'split brain': 'faq.html#what-happens-in-a-network-partition',
+  'is data encrypted at rest': 'overview.html#is-data-encrypted',
+  'split brain': 'overview.html#what-happens-in-a-network-partition',
 }
 
 async function loadIndex() {
