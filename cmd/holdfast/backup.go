@@ -6,6 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/logging"
@@ -16,7 +19,7 @@ import (
 
 type backupCommand struct {
 	Create   backupCreateCommand   `cmd:"" help:"Make a point-in-time backup of all keys while the cluster stays online."`
-	Init     backupInitCommand     `cmd:"" help:"Mark a URL as a backup repository, so that backups never go to an unmounted directory by mistake."`
+	Init     backupInitCommand     `cmd:"" help:"Mark a new URL as a backup repository. Backups require this, so that they never go to an unmounted directory by mistake."`
 	Schedule backupScheduleCommand `cmd:"" help:"Show or change the schedule of automatic backups."`
 	List     backupListCommand     `cmd:"" help:"List the backups at a URL, and the windows of continuous backups."`
 	Verify   backupVerifyCommand   `cmd:"" help:"Read a whole backup and the change files after it, and verify their integrity."`
@@ -38,6 +41,39 @@ func (u *bucketURL) UnmarshalText(text []byte) (err error) {
 	u.text = string(text)
 	u.bucket, err = bucket.Open(string(text))
 	return err
+}
+
+func (u bucketURL) isDirectory() bool { return !strings.HasPrefix(u.text, "s3://") }
+
+// absolute returns the URL in a form that shows where it leads: "nas:/srv" is a path below the working directory.
+func (u bucketURL) absolute() string {
+	path, err := filepath.Abs(u.text)
+	if err != nil || !u.isDirectory() {
+		return u.text
+	}
+	return path
+}
+
+// placeQuestion asks about the usual reasons why a URL lacks the backups that the user expects.
+func (u bucketURL) placeQuestion() string {
+	if u.isDirectory() {
+		return "Is this the right local path, and is the share mounted?"
+	}
+	return "Are the bucket and the prefix right?"
+}
+
+// shellQuote makes text a single word for a POSIX shell.
+func shellQuote(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
+
+// notInitializedError names backup init last, because running it on an empty mount point would defeat the check.
+func (u bucketURL) notInitializedError() error {
+	steps := "run"
+	if _, err := os.Stat(u.text); u.isDirectory() && err != nil {
+		steps = "create the directory and run"
+	}
+	return fmt.Errorf("no backup was made: %s has no initialized repository. %s "+
+		"To begin a new repository there, %s: holdfast backup init %s",
+		safeText(u.absolute()), u.placeQuestion(), steps, shellQuote(u.absolute()))
 }
 
 // openRepository returns the repository at a URL, without encryption keys.
@@ -128,7 +164,7 @@ type backupCreateCommand struct {
 	Rate        byteSize `env:"-" placeholder:"SIZE" default:"32MiB" help:"Maximum bytes to copy per second, across all nodes."`
 	Full        bool     `env:"-" help:"Also copy the partitions that have not changed since the last backup."`
 	Partial     bool     `env:"-" help:"Skip unavailable partitions and list them. The exit code is 6 if there are any."`
-	Initialized bool     `env:"-" help:"Fail unless holdfast backup init has marked the URL. Use it in scheduled jobs, to avoid writing to an unmounted directory."`
+	Initialized bool     `env:"-" default:"true" help:"Fail unless the URL has backups or holdfast backup init has marked it, so that no backup goes to an unmounted or mistyped directory. With --initialized=false, the command accepts any URL and creates a missing directory."`
 }
 
 // Run makes a backup.
@@ -138,13 +174,13 @@ func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, cluster *adm
 		return usageError(err)
 	}
 
-	if c.Initialized {
-		if err := c.repository().CheckInitialized(ctx); err != nil {
-			return err
-		}
-	} else if c.repository().IsUnused(ctx) && !c.JSON {
-		fmt.Fprintln(t.err, "This is the first backup at this URL. "+
-			"If you expect others, check the prefix, or that the directory is mounted.")
+	switch exists, err := c.repository().Exists(ctx); {
+	case err != nil:
+		return fmt.Errorf("no backup was made: %w", err)
+	case !exists && c.Initialized:
+		return c.URL.notInitializedError()
+	case !exists && !c.JSON:
+		fmt.Fprintf(t.err, "This is the first backup in %s. %s\n", safeText(c.URL.absolute()), c.URL.placeQuestion())
 	}
 
 	source, err := newRemoteSource(ctx, cluster)
@@ -193,8 +229,7 @@ func (c *backupListCommand) Run(ctx context.Context, t *terminal) error {
 		return listErr
 	}
 	if len(all) == 0 && !c.JSON {
-		fmt.Fprintln(t.err, "There is no backup at this URL. "+
-			"If you expect one, check the prefix, or that the directory is mounted.")
+		fmt.Fprintf(t.err, "There is no backup in %s. %s\n", safeText(c.URL.absolute()), c.URL.placeQuestion())
 	}
 
 	rows := table{{"NAME", "TIME", "CLUSTER", "SIZE", "NEW", "MISSING PARTITIONS", "MADE BY", "PINNED"}}

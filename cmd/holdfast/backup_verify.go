@@ -48,7 +48,7 @@ func (c *backupVerifyCommand) Run(ctx context.Context, t *terminal) error {
 		if listErr != nil {
 			return listErr
 		}
-		return errors.New("there is no backup at this URL")
+		return fmt.Errorf("there is no backup in %s. %s", safeText(c.URL.absolute()), c.URL.placeQuestion())
 	}
 
 	newest := readable[len(readable)-1]

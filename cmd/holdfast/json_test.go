@@ -25,6 +25,9 @@ func TestJSONFieldsHaveOneType(t *testing.T) {
 	types := typesInAPI(t)
 	server := startCluster(t, devcluster.Config{NewRegistry: newRegistry}).Nodes[0].HTTP
 	repository := t.TempDir()
+	if code, _, errOut := execute(t, "", "backup", "init", repository); code != 0 {
+		t.Fatal(errOut)
+	}
 
 	for _, line := range []string{
 		"version", "put k v --ttl 1h $S", "get k $S", "touch k 2h $S", "list --values $S", "export $S", "locate k $S",

@@ -171,7 +171,7 @@ func TestGetPrintsRawValue(t *testing.T) {
 
 func TestEmptyBackupListSaysWhatToCheck(t *testing.T) {
 	t.Parallel()
-	if code, _, errOut := execute(t, "", "backup", "list", t.TempDir()); code != 0 || !strings.Contains(errOut, "no backup at this URL") {
+	if code, _, errOut := execute(t, "", "backup", "list", t.TempDir()); code != 0 || !strings.Contains(errOut, "There is no backup in") {
 		t.Errorf("got exit code %d and %q, want 0 and a hint", code, errOut)
 	}
 }

@@ -10,8 +10,8 @@ import (
 const markerPath = backupsDir + ".repository"
 
 // ErrNotInitialized means that a URL lacks the file that Init stores.
-var ErrNotInitialized = errors.New("the URL has no initialized repository: " +
-	"mount its file system, or run holdfast backup init URL once")
+var ErrNotInitialized = errors.New("the URL has no initialized repository. " +
+	"Is its file system mounted? Only if the URL is new, run holdfast backup init URL")
 
 // Init marks the bucket as the intended place of backups. It changes no backup.
 func (r Repository) Init(ctx context.Context) error { return r.Bucket.Put(ctx, markerPath, nil) }
@@ -47,8 +47,10 @@ func (r Repository) checkWritable(ctx context.Context) error {
 	return nil
 }
 
-// IsUnused reports whether the bucket is known to have neither a backup nor the mark of Init.
-func (r Repository) IsUnused(ctx context.Context) bool {
+// Exists reports whether the bucket has the mark of Init, or at least one backup. Nodes require the mark itself,
+// because nobody watches them, and an earlier release may have stored a backup below an empty mount point.
+func (r Repository) Exists(ctx context.Context) (bool, error) {
 	files, err := r.Bucket.List(ctx, backupsDir)
-	return err == nil && len(files) == 0
+	_, isMarked := files[markerPath]
+	return isMarked || len(backupNames(files)) > 0, err
 }

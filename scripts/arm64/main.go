@@ -297,10 +297,12 @@ func (m *mixedCluster) checkNoRepairs(ctx context.Context) error {
 
 // exchangeBackups ends the cluster, because a restore in the guest requires all of its CPU time.
 func (m *mixedCluster) exchangeBackups(ctx context.Context) error {
-	if err := m.RunCommand(ctx, "backup", "create", filepath.Join(m.guest.share, "native-backup")); err != nil {
+	native := filepath.Join(m.guest.share, "native-backup")
+	if err := m.RunCommand(ctx, "backup", "create", "--initialized=false", native); err != nil {
 		return err
 	}
-	if err := m.guest.run(ctx, "holdfast backup create /share/emulated-backup --timeout=60s --server="+m.emulated.HTTP); err != nil {
+	create := "holdfast backup create /share/emulated-backup --initialized=false --timeout=60s --server="
+	if err := m.guest.run(ctx, create+m.emulated.HTTP); err != nil {
 		return err
 	}
 

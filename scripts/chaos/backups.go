@@ -42,6 +42,10 @@ func (b *backups) run(ctx context.Context) (err error) {
 		return err
 	}
 	r := backup.Repository{Bucket: files}
+	if err := r.Init(context.WithoutCancel(ctx)); err != nil {
+		return err
+	}
+
 	var kept []string
 	attempts := 0
 	lastAt := time.Now()

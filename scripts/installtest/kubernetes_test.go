@@ -168,7 +168,7 @@ func testOtherNamespace(t *testing.T, k kubernetes) {
 func testCommands(t *testing.T, k kubernetes) {
 	run(t, k.shell(command+"put exported value"))
 	check(t, k.prints(command+"export --snapshot | grep -c exported", "1"))
-	run(t, k.shell(command+"backup create /tmp/backups\n"+command+"backup verify --restore /tmp/backups"))
+	run(t, k.shell(command+"backup create /tmp/backups --initialized=false\n"+command+"backup verify --restore /tmp/backups"))
 	k.follow(t, "kubectl exec coordinator-0 -- holdfast debug")
 	archive, err := zip.OpenReader(filepath.Join(k.root, "root/debug.zip"))
 	check(t, err)
@@ -250,6 +250,7 @@ func testBackups(t *testing.T, k kubernetes, c *serviceClient) {
 	if _, err := try(k.shell(outside)); err == nil {
 		t.Error("a backup was verified without its key")
 	}
+	run(t, k.shell(command+"backup init '"+public+"'"))
 	run(t, k.shell(command+"backup create '"+public+"'"))
 
 	// With backups.changesEvery, change files follow the base backup.

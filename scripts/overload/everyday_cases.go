@@ -342,7 +342,8 @@ func deleteManyKeys(ctx context.Context, n *everydayNode) (float64, error) {
 func takeBackup(ctx context.Context, n *everydayNode) (float64, error) {
 	defer os.RemoveAll(n.backupDir())
 	return timed(func() error {
-		_, err := n.run(ctx, "backup", "create", n.backupDir(), "--server", n.at(far, n.nodes[0].HTTP))
+		_, err := n.run(ctx, "backup", "create", n.backupDir(), "--initialized=false",
+			"--server", n.at(far, n.nodes[0].HTTP))
 		return err
 	})
 }

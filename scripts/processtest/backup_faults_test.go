@@ -64,6 +64,7 @@ func TestBackupInS3SurvivesBrokenConnections(t *testing.T) {
 
 	old := start(t, cluster.Options{Nodes: 3, Partitions: 8})
 	fillForBackup(t, old, backupKeys)
+	runBackup(t, nil, 0, "is ready", "init", url)
 	s3.isFull.Store(true)
 	runBackup(t, old.Nodes, 1, "The storage is full", "create", url, "--name", "a", "--rate", "1GiB")
 
@@ -77,8 +78,8 @@ func TestBackupInS3SurvivesBrokenConnections(t *testing.T) {
 	checkFilled(t, c, "data/", backupKeys)
 
 	runBackup(t, nil, 0, "1 backup deleted", "delete", url, "a")
-	if left, err := objects.ListBucket("shop", &gofakes3.Prefix{}, gofakes3.ListBucketPage{}); err != nil || len(left.Contents) > 0 {
-		t.Errorf("the bucket still has %+v, %v", left, err)
+	if left, err := objects.ListBucket("shop", &gofakes3.Prefix{}, gofakes3.ListBucketPage{}); err != nil || len(left.Contents) != 1 {
+		t.Errorf("the bucket has %+v, %v; want only the marker", left, err)
 	}
 }
 
@@ -89,7 +90,7 @@ func TestBackupOnFullDiskFailsCleanly(t *testing.T) {
 	disk := disks.Faults("backups")
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
 	mustRun(t, c.Nodes, "put", "k", "v")
-	runBackup(t, c.Nodes, 0, "", "create", dir, "--name", "small")
+	runBackup(t, c.Nodes, 0, "", "create", dir, "--name", "small", "--initialized=false")
 	fillForBackup(t, c, backupKeys)
 
 	disk.Resize(disk.Used() + 500<<10)

@@ -37,8 +37,9 @@ func TestLastCopyIsSaved(t *testing.T) {
 		t.Parallel()
 		last := withOneNode(t, "3")
 		dir := t.TempDir()
-		runBackup(t, last, 1, "no initialized repository", "create", dir, "--initialized")
-		runBackup(t, last, 0, "first backup at this URL", "create", dir)
+		runBackup(t, last, 1, "no initialized repository", "create", dir)
+		runBackup(t, nil, 0, "is ready", "init", dir)
+		runBackup(t, last, 0, "captures the cluster", "create", dir)
 		runBackup(t, nil, 0, fmt.Sprint(keys, " keys"), "verify", dir)
 		if got := export(t, last, 0); got != keys {
 			t.Errorf("got %d keys, want %d", got, keys)
@@ -48,7 +49,7 @@ func TestLastCopyIsSaved(t *testing.T) {
 	t.Run("partial", func(t *testing.T) {
 		t.Parallel()
 		last := withOneNode(t, "1")
-		dir := t.TempDir()
+		dir := newRepository(t)
 		runBackup(t, last, 6, "a is partial", "create", dir, "--name", "a", "--partial")
 		runBackup(t, nil, 0, "missing_partitions", "list", dir, "--json")
 		runBackup(t, nil, 6, "a is partial", "verify", dir)

@@ -97,7 +97,7 @@ func (s restoreFixture) wantError(err error, text string) {
 
 func TestRestoreSurvivesKilledAndPausedCommands(t *testing.T) {
 	t.Parallel()
-	s := restoreFixture{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}), t, t.TempDir()}
+	s := restoreFixture{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}), t, newRepository(t)}
 	mustRun(t, s.Nodes, "put", "k", "backup")
 	runBackup(t, s.Nodes, 0, "", "create", s.dir, "--name", "a")
 	s.takeKey("backup")
@@ -140,7 +140,7 @@ func TestRestoreSurvivesKilledAndPausedCommands(t *testing.T) {
 
 func TestRestoreVerifiesItsResult(t *testing.T) {
 	t.Parallel()
-	s := restoreFixture{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}), t, t.TempDir()}
+	s := restoreFixture{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}), t, newRepository(t)}
 	mustRun(t, s.Nodes, "put", "k", "backup")
 	runBackup(t, s.Nodes, 0, "", "create", s.dir, "--name", "a")
 

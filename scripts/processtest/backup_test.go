@@ -97,6 +97,14 @@ func runBackup(t *testing.T, servers []*cluster.Member, code int, text string, a
 	return out
 }
 
+// newRepository returns an empty directory that is ready for backups.
+func newRepository(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	runBackup(t, nil, 0, "is ready", "init", dir)
+	return dir
+}
+
 // verifyNewestBackup runs backup verify, expects the text in its output, and returns the name of the backup.
 func verifyNewestBackup(t *testing.T, text string, args ...string) string {
 	t.Helper()
@@ -129,7 +137,7 @@ func firstEvent(t *testing.T, c *cluster.Cluster, cursor string) client.Event {
 
 func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	dir := newRepository(t)
 	old := start(t, withRedis(cluster.Options{Nodes: 3, Partitions: 16}))
 	fillForBackup(t, old, backupKeys)
 	must(t, old.RunRedis(t.Context(), old.Nodes[0], collectionWrites))
@@ -240,7 +248,7 @@ func openRepository(t *testing.T, dir string) backup.Repository {
 
 func TestBrokenRestoreContinues(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	dir := newRepository(t)
 	old := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 64})
 	fillForBackup(t, old, backupKeys)
 	runBackup(t, old.Nodes, 0, "", "create", dir, "--name", "a", "--rate", "1GiB")
@@ -331,7 +339,7 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 	job := tokenText.FindString(old.run("token", "create", "--role", "backup"))
 	jobFile := filepath.Join(t.TempDir(), "token")
 	must(t, os.WriteFile(jobFile, []byte(job), 0o600))
-	old.run("backup", "create", t.TempDir(), "--token-file", jobFile)
+	old.run("backup", "create", newRepository(t), "--token-file", jobFile)
 	old.run("token", "revoke", idOf(job))
 	for _, path := range []string{"GET /v1/rbac-policy", "POST /v1/capture"} {
 		method, path, _ := strings.Cut(path, " ")

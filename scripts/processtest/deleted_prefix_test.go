@@ -18,7 +18,7 @@ func TestDeletedPrefixIsRestored(t *testing.T) {
 		waitForExitCode(t, servers, 0, []string{want}, append(args, "--certs-dir", c.ClientCerts)...)
 	}
 
-	dir := t.TempDir()
+	dir := newRepository(t)
 	for i := range 3 {
 		run(c.Nodes, "", "put", fmt.Sprint("users/", i), "old", "--ttl", "1h")
 	}

@@ -351,7 +351,7 @@ func TestAllTypesAndDatabasesSurviveBackupAndExport(t *testing.T) {
 	if len(want) != 18 {
 		t.Fatalf("got %d keys, want 18", len(want))
 	}
-	dir := t.TempDir()
+	dir := newRepository(t)
 	runBackup(t, old.nodes, 0, "", "create", dir, "--name", "a")
 	export := writeTestFile(t, filepath.Join(t.TempDir(), "export"), mustRun(t, old.nodes, "export"))
 

@@ -70,7 +70,7 @@ func TestEveryNodeAndThenTheClusterIsReplaced(t *testing.T) {
 	old.run("token", "revoke", idOf(leaked))
 	old.wantRevoked(leaked)
 
-	backups := t.TempDir()
+	backups := newRepository(t)
 	saved := writer.acknowledged.Load()
 	old.run("backup", "create", backups)
 	must(t, restored.Start())

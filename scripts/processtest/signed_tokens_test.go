@@ -380,7 +380,7 @@ func TestIssuersSurviveDisasters(t *testing.T) {
 		c.run(c.Coordinators, "cert", "revoke", subject)
 	}
 
-	backups := t.TempDir()
+	backups := newRepository(t)
 	c.run(c.Nodes, "backup", "create", backups, "--name=a")
 	id, err := c.ID(t.Context())
 	must(t, err)

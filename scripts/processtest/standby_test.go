@@ -265,7 +265,7 @@ func TestBackupHasClusterTimeAndFutureIsNeverChosen(t *testing.T) {
 	})
 	defer proxy.Close()
 
-	dir := t.TempDir()
+	dir := newRepository(t)
 	var made backup.Summary
 	out := runBackup(t, nil, 0, "", "create", dir, "--json", "--server", proxy.URL)
 	must(t, json.Unmarshal([]byte(out), &made))
@@ -365,7 +365,7 @@ func TestInterruptedRestoreKeepsItsPoint(t *testing.T) {
 // A restore is killed in its first phase, which is also the only one that --follow has to resume.
 func TestInterruptedRestoreIsNotFinishedForAnotherBackup(t *testing.T) {
 	t.Parallel()
-	s := restoreFixture{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2}), t, t.TempDir()}
+	s := restoreFixture{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2}), t, newRepository(t)}
 	mustRun(t, s.Nodes, "put", "k", "backup")
 	runBackup(t, s.Nodes, 0, "", "create", s.dir, "--name", "a")
 	s.takeKey("backup")
