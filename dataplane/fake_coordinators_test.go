@@ -22,6 +22,8 @@ type fakeCoordinators struct {
 	propose func(partition.Change) // propose handles the nodes' proposals; called without mu
 	// isDown means that no node has contact with a coordinator.
 	isDown atomic.Bool
+	// isFrozen means that the coordinators wait for holdfast recover map.
+	isFrozen atomic.Bool
 }
 
 // fakeClient is the clusterClient of one node.
@@ -172,7 +174,7 @@ func (c *fakeClient) Status() mapclient.Status {
 	if c.coordinators.isDown.Load() {
 		return mapclient.Status{}
 	}
-	return mapclient.Status{Leader: "c1", LeaderAt: time.Now()}
+	return mapclient.Status{Leader: "c1", LeaderAt: time.Now(), IsFrozen: c.coordinators.isFrozen.Load()}
 }
 
 func (c *fakeClient) Close(context.Context) error {

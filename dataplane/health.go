@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/executor"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
@@ -44,6 +45,8 @@ type health struct {
 	cluster  *clusterState
 	replicas *localReplicas
 	links    *peer.Links
+	// authorizer is set before the client ports open. It is nil without authorization.
+	authorizer *httpaccess.Authorizer
 
 	catchUp  catchUp
 	isolated atomic.Bool // the node can serve no partition, not even by forwarding
@@ -76,6 +79,9 @@ func (h *health) Ready() error {
 	}
 	if err := h.catchUp.advance(m, h.scope.id, h.replicas.serves); err != nil {
 		return err
+	}
+	if h.authorizer.Restriction() != nil { // the node would reject new tokens, which the other nodes accept
+		return errOutdatedPolicy
 	}
 	return h.Isolated()
 }

@@ -30,6 +30,8 @@ type DataNode struct {
 	replicas   *localReplicas
 	backups    *backupJobs
 
+	policyOffer policyOffer // the RBAC policy that other nodes may ask for
+
 	// Some of these parts are missing if the start has failed.
 	links         *peer.Links
 	backend       *backend

@@ -21,6 +21,7 @@ type peerHandler struct {
 	router   *router
 	captures *capture.Server
 	redis    *redisPorts
+	policy   *policyOffer
 }
 
 func (h *peerHandler) Fenced() error { return h.scope.fenced() }
@@ -76,3 +77,5 @@ func (h *peerHandler) Script(request string) []byte {
 	}
 	return h.redis.server.HandleScriptRequest(request)
 }
+
+func (h *peerHandler) Policy(request []byte) []byte { return h.policy.reply(request) }

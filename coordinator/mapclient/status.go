@@ -18,6 +18,7 @@ type Status struct {
 	LeaderAt     time.Time           // when a coordinator last reported a leader
 	Coordinators []CoordinatorStatus // the list begins with Config.Coordinators, in their order
 	Suspected    []partition.NodeID  // the nodes that the followed coordinator suspects
+	IsFrozen     bool                // the followed coordinator's map is frozen until an operator recovers it
 }
 
 // CoordinatorStatus is the state of the link to one coordinator.
@@ -40,6 +41,7 @@ func (c *Client) Status() Status {
 		}
 		out.Suspected = keepalive.SuspectedNodes
 		out.Leader = keepalive.Leader
+		out.IsFrozen = keepalive.FrozenSince != 0
 	}
 
 	anyConnected := false

@@ -83,8 +83,9 @@ type Server struct {
 type Authorizer struct {
 	settings    Settings
 	server      Server
-	policy      atomic.Pointer[access.Policy]
-	confirmedAt atomic.Int64 // when a coordinator last confirmed the policy, in milliseconds since 1970
+	policy      atomic.Pointer[access.Policy] // received, restricted by restriction
+	restriction atomic.Pointer[access.Policy] // the argument of Restrict, or nil; changes only under mu
+	confirmedAt atomic.Int64                  // when a coordinator last confirmed the policy, in milliseconds since 1970
 	denials     denials
 	uses        credentialUses
 	signed      *signedTokens
@@ -95,6 +96,7 @@ type Authorizer struct {
 
 	// mu guards the fields below. It is held while long-running requests are reauthorized.
 	mu           sync.Mutex
+	received     *access.Policy            // the newest argument of SetPolicy
 	longRequests map[*longRequest]struct{} // the running requests that have called Session.Follow
 	// policyAgeTimer calls enforcePolicyAge. It is nil if there is no Settings.PolicyTimeout, and after Close.
 	policyAgeTimer *time.Timer
@@ -231,10 +233,45 @@ func (a *Authorizer) SetPolicy(p *access.Policy) {
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if current := a.policy.Load(); current != nil && p.Version <= current.Version {
+	if a.received == nil || p.Version > a.received.Version {
+		a.received = p
+		a.enforce(a.restriction.Load())
+	}
+}
+
+// Restrict denies whatever a newer policy denies, without allowing anything more. It is for a policy that does not
+// come from the coordinators. The restriction replaces any earlier one, and lasts until SetPolicy reaches its version
+// or Restrict is called with nil.
+func (a *Authorizer) Restrict(newer *access.Policy) {
+	if a == nil {
 		return
 	}
 
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.received != nil {
+		a.enforce(newer)
+	}
+}
+
+// Restriction returns the policy of Restrict while it is in force, and otherwise nil.
+func (a *Authorizer) Restriction() *access.Policy {
+	if a == nil {
+		return nil
+	}
+	return a.restriction.Load()
+}
+
+// enforce switches to the received policy, restricted by another one if that is newer. The caller holds mu.
+func (a *Authorizer) enforce(restriction *access.Policy) {
+	p := a.received
+	if restriction != nil && restriction.Version > p.Version {
+		p = p.RestrictedBy(restriction)
+	} else {
+		restriction = nil
+	}
+
+	a.restriction.Store(restriction)
 	a.signed.setIssuers(p.Issuers)
 	a.policy.Store(p)
 	for l := range a.longRequests {

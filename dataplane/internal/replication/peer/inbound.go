@@ -278,6 +278,8 @@ func (h *inboundHandler) Request(c transport.Conn, body []byte, reply func(body 
 		h.servePoll(s, body, reply)
 	case s.class == Large && wire.IsScriptRequest(body):
 		reply(h.node.Script(string(body[1:]))) // body[0] is the kind of the request
+	case s.class == Large && wire.IsPolicyRequest(body):
+		reply(h.node.Policy(body[1:]))
 	case s.class == Bulk:
 		h.node.Snapshots().Request(s, body, reply)
 	default:

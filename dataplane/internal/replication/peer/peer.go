@@ -97,6 +97,8 @@ type Handler interface {
 	Capture(request []byte, reply func(body []byte))
 	// Script returns the reply to a request to the cache of Redis scripts.
 	Script(request string) []byte
+	// Policy returns the reply to a request for the node's RBAC policy. It does not keep the request.
+	Policy(request []byte) []byte
 	// Snapshots returns the receiver of the snapshots that other nodes send.
 	Snapshots() SnapshotReceiver
 }

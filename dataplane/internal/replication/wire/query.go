@@ -22,6 +22,8 @@ const (
 	CaptureRequest = 0x82
 	// ScriptRequest is the first byte of a request to the cache of Redis scripts. Package redis encodes the rest.
 	ScriptRequest = 0x83
+	// PolicyRequest is the first byte of a request for a node's RBAC policy. It requires cluster version 5.
+	PolicyRequest = 0x84
 )
 
 // IsListRequest reports whether a request asks for a page of keys.
@@ -238,6 +240,9 @@ func IsCapture(b []byte) bool { return len(b) > 0 && b[0] == CaptureRequest }
 
 // IsScriptRequest reports whether a request is for the cache of Redis scripts.
 func IsScriptRequest(b []byte) bool { return len(b) > 0 && b[0] == ScriptRequest }
+
+// IsPolicyRequest reports whether a request is for a node's RBAC policy.
+func IsPolicyRequest(b []byte) bool { return len(b) > 0 && b[0] == PolicyRequest }
 
 func walkPartitions(w *codec.Walker, list *[]partition.ID) {
 	for id := range codec.List(w, list, "partitions") {
