@@ -7,3 +7,6 @@ import (
 
 // Propose sends a change to the coordinators in the name of a client. The proposal may be lost.
 func Propose(c *Client, change partition.Change) { c.maps.Propose(mapclient.Proposal{Change: change}) }
+
+// KVProtocol is the handshake of the connections between servers.
+const KVProtocol = kvProtocol
