@@ -19,7 +19,7 @@ type backupRestoreCommand struct {
 	Name        string      `arg:"" optional:"" help:"Name of a backup, from holdfast backup list. If change files continue it, add --at. Without either, the newest point at the URL is restored."`
 	At          pointInTime `env:"-" placeholder:"TIME" computed:"the named backup, or the newest point" help:"Restore the last point of a continuous backup at or before this time, such as 2026-03-01T14:03:00Z, or latest."`
 	Follow      bool        `env:"-" excludes:"at,prefix,partial,abort" help:"Make the cluster a standby: its nodes keep applying the continuous backup until holdfast backup promote."`
-	RBACPolicy  bool        `env:"-" help:"Also restore the backup's roles, users, tokens and issuers. Tokens that were revoked after the backup become valid again."`
+	RBACPolicy  bool        `env:"-" help:"Restore the backup's roles, users, tokens and issuers too, and not only its revocations. Tokens that were revoked after the backup become valid again."`
 	Prefix      *string     `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys with this prefix. The cluster stays online."`
 	To          *string     `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Restore the keys under this prefix instead of --prefix."`
 	Missing     bool        `env:"-" excludes:"overwrite" help:"With --prefix: restore only the keys that are missing, and leave existing keys unchanged."`
@@ -190,20 +190,33 @@ func (c *backupRestoreCommand) restoreAll(
 ) (backup.Totals, error) {
 	manifest := job.Manifest
 	names := policyNamesOf(&manifest.RBACPolicy)
+	policy := newPolicyRestore(t, cluster)
+	isSecure := current.Security == mapjson.SecurityTLS
+	if isSecure {
+		// The new cluster may trust the CA of a stolen certificate, which must not read or abort the restore either.
+		job.BeforeKeys = func(ctx context.Context) error {
+			return policy.MergeCurrentRevocations(ctx, &manifest.RBACPolicy)
+		}
+	}
+
 	isPolicyPending := false // the user asked for the RBAC policy, and this command has not restored it yet
 	switch {
 	case names.isEmpty():
 		// The backup contains no policy to restore.
+	case !c.RBACPolicy && !isSecure:
+		fmt.Fprintln(t.err, names, "They are not restored, because this cluster has no certificates.")
 	case !c.RBACPolicy:
-		fmt.Fprintln(t.err, names, "They are restored only with --rbac-policy, and not after the restore is complete.")
-	case current.Security != mapjson.SecurityTLS:
+		fmt.Fprintln(t.err, names, "The revocations are restored. "+
+			"The rest is restored only with --rbac-policy, and not after the restore is complete.")
+		job.BeforeEnd = func(ctx context.Context) error { return policy.MergeRevocations(ctx, &manifest.RBACPolicy) }
+	case !isSecure:
 		return backup.Totals{}, fmt.Errorf("%w: --rbac-policy needs a cluster with certificates", restore.ErrRejected)
 	default:
 		isPolicyPending = true
 		job.BeforeEnd = func(ctx context.Context) error {
 			fmt.Fprintf(t.err, "%v Restoring them. Repeat any revocations that you have made since %s.\n",
 				names, manifest.Time.Format(time.RFC3339))
-			err := newPolicyRestore(t, cluster).Merge(ctx, &manifest.RBACPolicy)
+			err := policy.Merge(ctx, &manifest.RBACPolicy)
 			isPolicyPending = err != nil
 			return err
 		}
@@ -227,10 +240,15 @@ func (c *backupRestoreCommand) restoreAll(
 
 // newPolicyRestore sets up the restore of an RBAC policy, with warnings on the terminal.
 func newPolicyRestore(t *terminal, cluster *admin.Client) restore.Policy {
+	isReported := map[admin.CertificateSubject]bool{} // a restore merges the revocations at its start and at its end
 	return restore.Policy{
 		Cluster: cluster,
 		Applied: t.printPolicyWarnings,
 		SkippedServer: func(subject admin.CertificateSubject) {
+			if isReported[subject] {
+				return
+			}
+			isReported[subject] = true
 			fmt.Fprintf(t.err,
 				"Warning: %v is not revoked here, because a server of this cluster may have that name.\n", subject)
 		},

@@ -75,7 +75,7 @@ type backupPromoteCommand struct {
 	FromCertsDir  directory     `env:"-" placeholder:"DIR" computed:"--certs-dir" help:"Like --certs-dir, for the old cluster."`
 	FromTokenFile directory     `env:"-" placeholder:"FILE" computed:"--token-file" help:"Like --token-file, for the old cluster."`
 	Wait          time.Duration `env:"-" placeholder:"DURATION" default:"1m" help:"Give up if the standby makes no progress for this long. You can then retry or cancel."`
-	NoRBACPolicy  bool          `name:"no-rbac-policy" env:"-" help:"Do not copy the old cluster's roles, users, tokens and issuers."`
+	NoRBACPolicy  bool          `name:"no-rbac-policy" env:"-" help:"Do not copy the old cluster's roles, users, tokens and issuers. Its revocations are still copied if they can be read."`
 	AllowDataLoss bool          `env:"-" excludes:"from,cancel" help:"Serve the point that the standby has, even if it cannot read later ones. Implies --source-lost."`
 	SourceLost    bool          `env:"-" excludes:"from,cancel" help:"Do not wait to see whether the old cluster still stores changes. No other cluster may serve its clients."`
 	Cancel        bool          `env:"-" help:"Cancel an interrupted promotion. With --from, the old cluster serves clients again."`
@@ -139,12 +139,20 @@ func (c *backupPromoteCommand) Run(ctx context.Context, t *terminal, cluster *ad
 			fmt.Fprintf(t.err, "Warning: the promotion leaves out changes up to %s, which the standby has not applied.\n",
 				pointText(time.UnixMilli(p.Newest)))
 		}
-		if c.NoRBACPolicy || standby.Security != mapjson.SecurityTLS {
+		if standby.Security != mapjson.SecurityTLS {
 			return nil
 		}
+
 		policy, err := readPolicy(ctx, &standby.Standby)
-		if err != nil {
+		switch {
+		case err != nil && c.NoRBACPolicy:
+			fmt.Fprintf(t.err, "Warning: repeat the old cluster's revocations with holdfast cert revoke, "+
+				"because its RBAC policy cannot be read: %v.\n", err)
+			return nil
+		case err != nil:
 			return fmt.Errorf("read the old cluster's RBAC policy, which --no-rbac-policy would skip: %w", err)
+		case c.NoRBACPolicy:
+			return newPolicyRestore(t, cluster).MergeRevocations(ctx, policy)
 		}
 		if names := policyNamesOf(policy); !names.isEmpty() {
 			fmt.Fprintln(t.err, names, "Restoring them.")

@@ -163,3 +163,41 @@ func TestRestoredPolicyRevokesSubjectsOfExistingIssuers(t *testing.T) {
 		t.Errorf("got the revocations %v, want %v", got, want)
 	}
 }
+
+func TestRestoredRevocationsGiveNoAccess(t *testing.T) {
+	t.Parallel()
+	demo := startDemoCluster()
+	defer demo.stop()
+	ctx := t.Context()
+
+	saved := &access.Policy{
+		Roles:   []access.Role{{Name: "web"}},
+		Users:   []access.User{{Name: "ci", Role: "web"}},
+		Issuers: []access.Issuer{{Name: "shop", Audience: "hf", Role: "web"}},
+		Revocations: []access.Revocation{
+			{Subject: "3f9a"}, {Subject: "client/former"}, {Subject: "node/n1"},
+			{Subject: "subject/eve"}, {Subject: "subject/web/ada"},
+		},
+	}
+	policy := restore.Policy{
+		Cluster:       demo.admin,
+		Applied:       func(*adminjson.RBACPolicyResult) {},
+		SkippedServer: func(access.CertificateSubject) {},
+	}
+	wantRevoked := func(err error, want ...access.CertificateSubject) {
+		t.Helper()
+		var got []access.CertificateSubject
+		for _, r := range must(demo.admin.Revocations(ctx)).Revoked {
+			got = append(got, r.Subject)
+		}
+		if err != nil || !slices.Equal(got, want) {
+			t.Errorf("got the revocations %v and the error %v, want %v", got, err, want)
+		}
+	}
+
+	wantRevoked(policy.MergeCurrentRevocations(ctx, saved), "3f9a", "client/former", "subject/eve")
+	wantRevoked(policy.MergeRevocations(ctx, saved), "3f9a", "client/former", "subject/eve", "subject/web/ada")
+	if users := must(demo.admin.Users(ctx)).Users; len(users) > 0 {
+		t.Errorf("got the users %v, want none", users)
+	}
+}

@@ -375,7 +375,13 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 	c := accessCluster{start(t, options), t}
 	c.run("backup", "schedule", "set", dir, "--every", "1s", "--keep", "2")
 	runBackup(t, c.Nodes, 3, "had replication-factor 3", "restore", dir, name, "--certs-dir", c.ClientCerts)
+	if out := c.run("cert", "revoked"); strings.Contains(out, "client/stolen") {
+		t.Errorf("a rejected restore has changed the RBAC policy:\n%s", out)
+	}
 	c.run("backup", "restore", dir, name, "--allow-weaker")
+	if out := c.run("cert", "revoked"); !strings.Contains(out, "client/stolen") {
+		t.Errorf("a restore without --rbac-policy has dropped a revocation:\n%s", out)
+	}
 	if out := c.run("backup", "restore", dir, name,
 		"--rbac-policy"); !strings.Contains(out, "has not restored the RBAC policy") ||
 		strings.Contains(out, "Restoring them") {

@@ -277,6 +277,12 @@ func (f *fullRestore) writeAll(ctx context.Context, first int) error {
 		return err
 	}
 
+	if f.BeforeKeys != nil {
+		if err := f.BeforeKeys(ctx); err != nil {
+			return err
+		}
+	}
+
 	all := newPasses(f.Restore, f.newBatcher())
 	complete, errKeys := f.writeAndVerifyKeys(ctx, all, first)
 

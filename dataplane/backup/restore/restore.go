@@ -29,6 +29,8 @@ type Restore struct {
 	Client     client.Config // how to reach the cluster
 	// Step sends a command to the coordinators. Only All needs it.
 	Step func(context.Context, partition.RestoreStep) error
+	// BeforeKeys, if set, is called by All when the restore has begun or was resumed, before it writes a key.
+	BeforeKeys func(context.Context) error
 	// BeforeEnd, if set, is called by All when the cluster contains all keys but does not serve clients yet.
 	BeforeEnd func(context.Context) error
 	// Progress, if set, is called periodically, and by one goroutine at a time.
