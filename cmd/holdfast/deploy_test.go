@@ -43,6 +43,7 @@ type kubernetesManifest struct {
 
 type container struct {
 	Args      []string
+	Env       []struct{ Name, Value string }
 	Resources struct{ Requests, Limits map[string]string }
 	Startup   httpProbe `yaml:"startupProbe"`
 	Readiness httpProbe `yaml:"readinessProbe"`
@@ -115,8 +116,18 @@ func TestKubernetesManifests(t *testing.T) {
 		sets++
 		pod := m.Spec.Template.Spec
 		c := pod.Containers[0]
+		for _, variable := range c.Env {
+			if variable.Name == "HOLDFAST_CERTS_DIR" {
+				c.Args = append(c.Args, "--certs-dir="+variable.Value)
+			}
+		}
 		variables := strings.NewReplacer("$(POD)", m.Metadata.Name+"-0", "$(NAMESPACE)", "shop")
 		line := mustParse(t, strings.Split(variables.Replace(strings.Join(c.Args, "\n")), "\n"))
+
+		// Some network plugins ignore the NetworkPolicy, so only TLS keeps other pods out.
+		if args := strings.Join(c.Args, " "); strings.Contains(args, "--insecure") || !strings.Contains(args, "--cluster-name=holdfast") {
+			t.Errorf("%s: got the arguments %s, want TLS with the cluster name of the guide", m.Metadata.Name, args)
+		}
 
 		http := line.Coordinator.HTTPAddr
 		named := line.Coordinator.InitialCluster
@@ -264,11 +275,12 @@ func mustParse(t *testing.T, args []string) *commandLine {
 	for _, idle := range []*time.Duration{&line.Coordinator.HTTPIdleTimeout, &line.Node.HTTPIdleTimeout} {
 		*idle = cmp.Or(*idle, time.Minute) // only the chosen command has its defaults
 	}
+	hasTLS := line.Coordinator.CertsDir != "" || line.Node.CertsDir != ""
 	for _, err := range []error{
 		line.Coordinator.validateAddresses(orLocal(line.Coordinator.HTTPAddr), orLocal(line.Coordinator.PeerAddr)),
 		line.Node.validateAddresses(orLocal(line.Node.HTTPAddr), orLocal(line.Node.PeerAddr)),
-		transport.CheckExposure(nil, line.Coordinator.Insecure, line.Coordinator.HTTPAddr, line.Coordinator.PeerAddr),
-		transport.CheckExposure(nil, line.Node.Insecure, line.Node.HTTPAddr, line.Node.PeerAddr),
+		transport.CheckExposure(nil, hasTLS || line.Coordinator.Insecure, line.Coordinator.HTTPAddr, line.Coordinator.PeerAddr),
+		transport.CheckExposure(nil, hasTLS || line.Node.Insecure, line.Node.HTTPAddr, line.Node.PeerAddr),
 	} {
 		if err != nil {
 			t.Errorf("%q: %v", args, err)

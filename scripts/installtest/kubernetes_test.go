@@ -120,7 +120,7 @@ func (k kubernetes) machinesOfNodes(t *testing.T) map[string]string {
 }
 
 func testManifest(t *testing.T, k kubernetes) {
-	k.follow(t, "kubectl apply -f scripts/deploy/kubernetes.yaml")
+	k.follow(t, "holdfast bundle create holdfast")
 	k.awaitHealthy(t)
 	check(t, k.prints("kubectl get pods -o jsonpath={..qosClass} | xargs -n1 | uniq", "Burstable"))
 	t.Run("clients in another namespace", func(t *testing.T) { testOtherNamespace(t, k) })
@@ -145,23 +145,30 @@ const startClient = `
 	END
 	kubectl wait -n default --for condition=Ready --timeout 5m pod/client`
 
-// testOtherNamespace checks the names of the servers. The client can connect because nothing enforces the network policy.
+// testOtherNamespace checks the names of the servers, and that a client needs a token.
 func testOtherNamespace(t *testing.T, k kubernetes) {
 	run(t, k.shell(startClient))
 	defer func() { run(t, k.shell("kubectl delete -n default pod/client")) }()
 	const inPod = "kubectl exec -i -n default client -- "
+	token := k.newSecureClient(t).token
+	run(t, k.shell(inPod+"tee /dev/shm/ca.crt <ca.crt"))
+
+	const curl = inPod + "curl -sS --cacert /dev/shm/ca.crt "
 	for _, host := range []string{"holdfast.shop", "holdfast.shop.svc", "holdfast.shop.svc.cluster.local"} {
-		run(t, k.shell(inPod+"curl -sS --fail-with-body -X PUT -d hello "+host+":7070/v1/kv/greeting"))
+		run(t, k.shell(curl+"--fail-with-body --oauth2-bearer "+token+" -X PUT -d hello https://"+host+":7070/v1/kv/shop/greeting"))
 	}
-	check(t, k.prints(inPod+"holdfast get greeting --server holdfast.shop:7070", "hello"))
-	advertised := strings.Fields(run(t, k.shell(inPod+`redis-cli -h holdfast.shop -p 16379 cluster nodes | grep -o '[^ ]*:16379' | sort -u`)))
+	check(t, k.prints(curl+"-o /dev/null -w '%{http_code}' https://holdfast.shop:7070/v1/kv/shop/greeting", "401"))
+	check(t, k.prints(inPod+"env HOLDFAST_TOKEN="+token+" holdfast get shop/greeting --certs-dir /dev/shm --server holdfast.shop:7070", "hello"))
+
+	redis := inPod + "env REDISCLI_AUTH=" + token + " redis-cli --tls --cacert /dev/shm/ca.crt "
+	advertised := strings.Fields(run(t, k.shell(redis+`-h holdfast.shop -p 16379 cluster nodes | grep -o '[^ ]*:16379' | sort -u`)))
 	if len(advertised) != 3 {
 		t.Fatalf("got the Redis Cluster addresses %q, want 3", advertised)
 	}
 	for _, address := range advertised {
-		check(t, k.prints(inPod+"redis-cli -c -u redis://"+address+" get greeting", "hello"))
+		check(t, k.prints(redis+"-c -u redis://"+address+" get shop/greeting", "hello"))
 	}
-	check(t, k.prints(inPod+`redis-cli -h holdfast.shop eval 'return 6 * 7' 0`, "42"))
+	check(t, k.prints(redis+`-h holdfast.shop eval 'return 6 * 7' 0`, "42"))
 }
 
 // These commands write files, although the root is read-only.
@@ -178,7 +185,7 @@ func testCommands(t *testing.T, k kubernetes) {
 // The machine has a coordinator and a node. Their volumes are local, so both wait for its return.
 func testDrain(t *testing.T, k kubernetes) {
 	both := run(t, k.shell("kubectl get pods -o jsonpath={..nodeName} | xargs -n1 | sort | uniq -d | sed -n 1p"))
-	k.newClient(t).during(t, func() {
+	k.newSecureClient(t).during(t, func() {
 		run(t, k.shell("kubectl drain --timeout 5m "+both))
 		k.await(t, "kubectl get pods | grep -c Pending", "2")
 		run(t, k.shell("kubectl uncordon "+both))
@@ -188,7 +195,7 @@ func testDrain(t *testing.T, k kubernetes) {
 
 // A coordinator and a node lose their volumes.
 func testLostVolumes(t *testing.T, k kubernetes) {
-	k.newClient(t).during(t, func() {
+	k.newSecureClient(t).during(t, func() {
 		k.follow(t, "kubectl delete pvc data-coordinator-1")
 		k.follow(t, "kubectl delete pvc data-coordinator-1", "coordinator-1", "node-1")
 		named := k.awaitStatus(t, "`holdfast (coordinators replace coordinator-1 .*?)`")[1]
@@ -204,7 +211,7 @@ func testSecrets(t *testing.T, k kubernetes) {
 	check(t, k.prints("kubectl get networkpolicy holdfast -o 'jsonpath={..namespaceSelector.matchLabels.*}'", "web"))
 	k.awaitHealthy(t)
 
-	k.follow(t, "holdfast bundle create")
+	k.follow(t, "holdfast bundle create shop")
 	if notes := k.follow(t, upgrade+"--set tls.source=secrets"); !strings.Contains(notes, "delete pods -l app=holdfast") {
 		t.Errorf("got the notes\n%s\nwant the command that restarts all pods", notes)
 	}
@@ -225,7 +232,7 @@ func testSecrets(t *testing.T, k kubernetes) {
 		t.Error("a client without a token read a key")
 	}
 
-	k.follow(t, "holdfast bundle create", "--kubernetes shop", "--kubernetes shop --nodes 4")
+	k.follow(t, "holdfast bundle create shop", "--kubernetes shop", "--kubernetes shop --nodes 4")
 	run(t, k.shell(upgrade+"--set nodes=4"))
 	k.awaitHealthy(t)
 
