@@ -28,6 +28,8 @@ type issuerSetCommand struct {
 	Role     string `required:"" env:"-" placeholder:"ROLE" help:"Role of all the issuer's subjects. It must have no capability and no other issuer."`
 	Keys     string `required:"" env:"-" placeholder:"FILE_OR_URL" help:"JSON Web Key Set with the issuer's public keys. The coordinators refresh an https:// URL every minute."`
 	KeysCA   string `name:"keys-ca" env:"-" placeholder:"FILE" computed:"the system CAs of the coordinators" help:"CA certificate with which to verify the server of the --keys URL."`
+
+	Shared []string `env:"-" sep:"none" placeholder:"PREFIX" computed:"none" help:"Confirm that all the issuer's users share the keys of a prefix that the role grants without $$sub. The flag can be repeated."`
 }
 
 // Validate is called by kong.
@@ -49,21 +51,48 @@ func (c *issuerSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.
 		return usageError(err)
 	}
 
-	// The old issuer only serves a warning, so a failure to read it must not prevent the change.
-	before, listErr := cluster.Issuers(ctx)
+	before, err := cluster.Issuers(ctx)
+	if err != nil {
+		return err
+	}
+	var old access.Issuer
+	if i := slices.IndexFunc(before.Issuers, func(i access.Issuer) bool { return i.Name == c.Name }); i >= 0 {
+		old = before.Issuers[i]
+	}
+	if err := c.checkSharing(ctx, t, cluster, old.Role); err != nil {
+		return err
+	}
+
 	result, err := cluster.SetIssuer(ctx, issuer)
 	if err != nil {
 		return err
 	}
 
-	if issuer.KeysURL != "" && issuer.KeysCA == "" {
-		hadCA := func(old access.Issuer) bool { return old.Name == c.Name && old.KeysCA != "" }
-		if listErr != nil || slices.ContainsFunc(before.Issuers, hadCA) {
-			fmt.Fprintln(t.err, "Warning: the command replaces the whole issuer, and has dropped any earlier --keys-ca, "+
-				"so the coordinators trust their system's CAs for the URL.")
-		}
+	if issuer.KeysURL != "" && issuer.KeysCA == "" && old.KeysCA != "" {
+		fmt.Fprintln(t.err, "Warning: the command replaces the whole issuer, and has dropped the earlier --keys-ca, "+
+			"so the coordinators trust their system's CAs for the URL.")
 	}
 	return c.printPolicyChange(t, result, fmt.Sprintf("Tokens of issuer %s have the role %s.", c.Name, c.Role))
+}
+
+// checkSharing returns an error if the role would let the issuer's users share keys without --shared. oldRole is the
+// role that they have now, or "".
+func (c *issuerSetCommand) checkSharing(ctx context.Context, t *terminal, cluster *admin.Client, oldRole string) error {
+	list, err := cluster.Roles(ctx)
+	if err != nil {
+		return err
+	}
+	role, exists := findRole(list.Roles, c.Role)
+	if !exists || role.Capability != access.NoCapability {
+		return nil // the coordinators reject such a role, with a better reason
+	}
+
+	shared := sharedPrefixes(c.Shared)
+	if err := shared.checkGranted(role.Grants); err != nil {
+		return err
+	}
+	held, _ := findRole(list.Roles, oldRole)
+	return shared.checkDeclared(t, c.Name, role, held)
 }
 
 // readKeys fills in the keys or their URL. It parses a file locally, so that a private key is never sent.

@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
-
-	"github.com/alecthomas/kong"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
@@ -89,26 +86,6 @@ type roleCommand struct {
 	Delete roleDeleteCommand `cmd:"" help:"Delete a role."`
 }
 
-// grantFlag is a value of --grant. It has the form VERBS:PREFIX, and permits those verbs for all keys with the prefix.
-type grantFlag struct{ access.Grant }
-
-// Decode implements kong.MapperValue. It takes the prefix byte for byte.
-func (g *grantFlag) Decode(ctx *kong.DecodeContext) error {
-	token, err := ctx.Scan.PopValue("grant")
-	if err != nil {
-		return err
-	}
-
-	verbs, prefix, hasPrefix := strings.Cut(token.String(), ":")
-	if !hasPrefix {
-		return fmt.Errorf("%q: want VERBS:PREFIX, as in read,list:users/. An empty prefix means all keys",
-			token.String())
-	}
-	g.Prefix = prefix
-	g.Verbs, err = access.ParseVerbs(verbs)
-	return err
-}
-
 type roleSetCommand struct {
 	adminFlags
 	Name       string      `arg:"" help:"Name of the role."`
@@ -116,12 +93,21 @@ type roleSetCommand struct {
 	Database   *int        `env:"-" placeholder:"N" computed:"all for an empty prefix, otherwise 0" limit:"0 to 15" help:"Redis database that the grants are for. An empty prefix then means all keys of that database."`
 	Capability string      `env:"-" enum:"none,view,operate,admin,backup" default:"none" help:"What the role may do with the cluster. The capability operate includes view, admin includes everything, and backup only allows making backups."`
 
+	Shared  []string `env:"-" sep:"none" placeholder:"PREFIX" computed:"none" help:"Confirm that all users of the role's issuer share the keys of a granted prefix without $$sub. The flag can be repeated."`
+	Literal bool     `env:"-" help:"Accept prefixes that look like a pattern or a list, because the keys really contain *, a comma or whitespace."`
+
 	RequestRate uint32   `env:"-" placeholder:"N" computed:"no limit" help:"Requests per second that each caller may send to each node."`
 	WriteRate   byteSize `env:"-" placeholder:"SIZE" computed:"no limit" help:"Bytes per second that each caller may write through each node, such as 64KiB."`
 }
 
-// Validate rejects flags that require --grant. kong calls it after parsing the command line.
+// Validate rejects doubtful grants, and flags that require --grant. kong calls it after parsing the command line.
 func (c *roleSetCommand) Validate() error {
+	for _, grant := range c.Grant {
+		if err := grant.checkPlain(); err != nil && !c.Literal {
+			return err
+		}
+	}
+
 	hasLimits := c.RequestRate > 0 || c.WriteRate > 0
 	allowsNothing := len(c.Grant) == 0 && c.Capability == "none"
 	if hasLimits && allowsNothing {
@@ -158,8 +144,24 @@ func (c *roleSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cl
 		role.Grants = append(role.Grants, admin.Grant{Prefix: databasePrefix + grant.Prefix, Verbs: grant.Verbs})
 	}
 
-	// The old role only serves a warning, so a failure to read it must not prevent the change.
+	var shared sharedPrefixes
+	for _, prefix := range c.Shared {
+		shared = append(shared, databasePrefix+strings.TrimPrefix(prefix, databasePrefix))
+	}
+	if err := shared.checkGranted(role.Grants); err != nil {
+		return err
+	}
+
+	// A failure to read the old role must not prevent the change. The role then counts as new.
+	var old access.Role
 	before, listErr := cluster.Roles(ctx)
+	if listErr == nil {
+		old, _ = findRole(before.Roles, c.Name)
+	}
+	if err := checkSharingOfRole(ctx, t, cluster, shared, role, old); err != nil {
+		return err
+	}
+
 	result, err := cluster.SetRole(ctx, role)
 	if err != nil {
 		return err
@@ -167,21 +169,35 @@ func (c *roleSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cl
 
 	if listErr != nil {
 		fmt.Fprintln(t.err, "Warning: any earlier grants and limits of the role were replaced, and could not be read.")
-	} else if dropped := droppedFromRole(before.Roles, role); len(dropped) > 0 {
+	} else if dropped := droppedFromRole(old, role); len(dropped) > 0 {
 		fmt.Fprintf(t.err, "Warning: the command replaces the whole role, and has dropped: %s\n",
 			strings.Join(dropped, " "))
 	}
 	return c.printPolicyChange(t, result, fmt.Sprintf("Role %s is set.", c.Name))
 }
 
-// droppedFromRole returns the parts of an existing role that its replacement omits, written as flags.
-func droppedFromRole(existing []access.Role, next access.Role) (flags []string) {
-	i := slices.IndexFunc(existing, func(r access.Role) bool { return r.Name == next.Name })
-	if i < 0 {
+// checkSharingOfRole returns an error if a role has an issuer, and its new grants share keys without --shared.
+func checkSharingOfRole(
+	ctx context.Context, t *terminal, cluster *admin.Client, shared sharedPrefixes, role, old access.Role,
+) error {
+	if len(shared.undeclared(role.Grants)) == 0 {
 		return nil
 	}
-	old := existing[i]
 
+	list, err := cluster.Issuers(ctx)
+	if err != nil {
+		return err
+	}
+	for _, issuer := range list.Issuers {
+		if issuer.Role == role.Name {
+			return shared.checkDeclared(t, issuer.Name, role, old)
+		}
+	}
+	return nil
+}
+
+// droppedFromRole returns the parts of an existing role that its replacement omits, written as flags.
+func droppedFromRole(old, next access.Role) (flags []string) {
 	for _, grant := range old.Grants {
 		for _, kept := range next.Grants {
 			if kept.Prefix == grant.Prefix {

@@ -56,7 +56,7 @@ func TestRBACCommandsSendChanges(t *testing.T) {
 			"cert revoke 0A:1B":                       `POST /v1/certificates/revoke {"subject":"0xa1b"}`,
 			"cert unrevoke 0xc1":                      `POST /v1/certificates/unrevoke {"subject":"0xc1"}`,
 			"cert unrevoke holdfast://shop/client/ci": `POST /v1/certificates/unrevoke {"subject":"client/ci"}`,
-			"role set r --grant read,list:a,b: --grant write: --capability view": `POST /v1/roles/r ` +
+			"role set r --grant read,list:a,b: --grant write: --capability view --literal": `POST /v1/roles/r ` +
 				`{"capability":"view","grants":[{"prefix":"a,b:","verbs":["read","list"]},{"prefix":"","verbs":["write"]}]}`,
 			"role set r --database 0 --grant read: --grant list:a/": `POST /v1/roles/r ` +
 				`{"capability":"none","grants":[{"prefix":".holdfast/db/0/","verbs":["read"]},{"prefix":".holdfast/db/0/a/","verbs":["list"]}]}`,

@@ -135,12 +135,12 @@ func (c DeleteRole) apply(p *Policy) (err error) {
 	tokens := without(p.Tokens, func(k *Token) bool { return k.Role == c.Name })
 	holders := (len(p.Users) - len(users)) + (len(p.Tokens) - len(tokens))
 	if holders > 0 && !c.Force {
-		return fmt.Errorf("role %.80q: %w: %d; force deletes these too", c.Name, ErrRoleInUse, holders)
+		return fmt.Errorf("role %.80q: %w: %d; --force deletes these too", c.Name, ErrRoleInUse, holders)
 	}
 
 	issuers := without(p.Issuers, func(i *Issuer) bool { return i.Role == c.Name })
 	if len(issuers) < len(p.Issuers) && !c.Force {
-		return fmt.Errorf("role %.80q: %w, through an issuer; force deletes the issuer too", c.Name, ErrRoleInUse)
+		return fmt.Errorf("role %.80q: %w, through an issuer; --force deletes the issuer too", c.Name, ErrRoleInUse)
 	}
 
 	p.Issuers = issuers

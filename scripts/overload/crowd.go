@@ -225,7 +225,7 @@ func (c *crowd) check(ctx context.Context, users int) (*crowdResult, error) {
 
 // prepare creates the users, their role, and the first version of each key.
 func (c *crowd) prepare(ctx context.Context, users int) (err error) {
-	_, err = c.run(ctx, "role", "set", "web", "--request-rate=50",
+	_, err = c.run(ctx, "role", "set", "web", "--request-rate=50", "--shared={news}/",
 		"--grant=read,list,watch:{news}/", "--grant=read,list,watch:users/{$sub}/")
 	if err != nil {
 		return err

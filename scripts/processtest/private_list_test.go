@@ -77,7 +77,7 @@ func TestPrivateListsBehindNginx(t *testing.T) {
 	issuer := "https://" + provider
 	c.run("role", "set", "web", "--grant=read,write,list,watch:users/{$sub}/", "--grant=read,write,list,watch:list/",
 		"--request-rate=50", "--write-rate=16KiB")
-	c.run("issuer", "set", issuer, "--audience=holdfast", "--role=web",
+	c.run("issuer", "set", issuer, "--audience=holdfast", "--role=web", "--shared=list/",
 		"--keys", issuer+"/jwks", "--keys-ca", filepath.Join(certificates, "ca.crt"))
 
 	// Without escaping, Eve's prefix would lie within Ada's list.

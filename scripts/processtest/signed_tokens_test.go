@@ -48,7 +48,8 @@ func startWithIssuer(t *testing.T, servers int, roleFlags ...string) *signInClus
 	role := []string{"role", "set", "web", "--grant=read,write,list,watch:u/$sub/", "--grant=read,write:shared/"}
 	c.run(c.Coordinators, append(role, roleFlags...)...)
 	for _, m := range c.Coordinators { // followers forward the command
-		c.run([]*cluster.Member{m}, "issuer", "set", "shop", "--audience=hf", "--role=web", "--keys", provider.URL, "--keys-ca", ca)
+		c.run([]*cluster.Member{m}, "issuer", "set", "shop", "--audience=hf", "--role=web", "--shared=shared/",
+			"--keys", provider.URL, "--keys-ca", ca)
 	}
 	return c
 }
@@ -326,11 +327,11 @@ func TestSharedWritesOfSubjectsCauseWarning(t *testing.T) {
 		command string
 		warns   bool
 	}{
-		{"role set web --grant write:users/", true},
-		{"role set web --grant write:users/$sub/ --grant read:shared/", false},
+		{"role set web --grant write:users/ --shared users/", true},
+		{"role set web --grant write:users/$sub/ --grant read:shared/ --shared shared/", false},
 		{setIssuer + " --role=web", false},
 		{"role set backend --grant write:", false},
-		{setIssuer + " --role=backend", true},
+		{setIssuer + " --role=backend --shared=", true},
 	} {
 		out := c.run(c.Coordinators, strings.Fields(step.command)...)
 		if strings.Contains(out, "Warning: every subject") != step.warns {
@@ -375,7 +376,7 @@ func TestIssuersSurviveDisasters(t *testing.T) {
 	keys := filepath.Join(t.TempDir(), "keys.json")
 	must(t, os.WriteFile(keys, []byte(c.key.Load().KeySet()), 0o600))
 	c.run(c.Coordinators, "role", "set", "staff", "--grant=read:")
-	c.run(c.Coordinators, "issuer", "set", "intranet", "--audience=hf", "--role=staff", "--keys", keys)
+	c.run(c.Coordinators, "issuer", "set", "intranet", "--audience=hf", "--role=staff", "--shared=", "--keys", keys)
 	for _, subject := range []string{"subject/web/mallory", "subject/staff/trudy", "subject/former/oscar"} {
 		c.run(c.Coordinators, "cert", "revoke", subject)
 	}
@@ -410,4 +411,12 @@ func TestIssuersSurviveDisasters(t *testing.T) {
 	c.Cluster = start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Secure: true})
 	c.run(c.Members(), "backup", "restore", backups, "a", "--rbac-policy")
 	checkCluster()
+
+	// Without the flag, the revocations are still restored, whether or not their issuer exists.
+	c.Cluster = start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Secure: true})
+	c.run(c.Coordinators, "role", "set", "web", "--grant=read:u/$sub/")
+	c.run(c.Coordinators, "issuer", "set", "shop", "--audience=hf", "--role=web", "--keys", keys)
+	c.run(c.Members(), "backup", "restore", backups, "a")
+	c.waitForOutput([]string{"subject/staff/trudy", "subject/former/oscar"}, "cert", "revoked")
+	checkNode()
 }
