@@ -21,7 +21,7 @@ const answers = {
   'upgrade without downtime': 'operate/upgrades.html',
   'make a key expire': 'clients.html#expire-a-key-with-a-ttl',
   'distributed lock': 'recipes.html#lock-with-a-fencing-token',
-  'which redis commands are supported': 'redis.html#commands',
+  'which redis commands are supported': 'redis-commands.html',
   'migrate from etcd': 'migrate.html#from-etcd',
   'lease': 'use/from-etcd.html',
   'keep-alive': 'recipes.html#service-discovery',

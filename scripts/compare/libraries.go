@@ -28,7 +28,7 @@ type librariesCommand struct {
 	Only *regexp.Regexp `default:"." help:"Try only the libraries whose names match."`
 }
 
-// library is a row of the table of libraries in docs/use/redis.md. It has a script or a function.
+// library is an entry of the table of libraries in docs/use/redis.md. It has a script or a function.
 type library struct {
 	name string
 	// script gets the arguments PORT LIBRARY STEP, and exits with 0 if the step works. The step "core" is the

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
 )
 
-// difference is a row of the table of differences in docs/use/redis.md.
+// difference is a row of the table of differences in docs/reference/redis-commands.md.
 type difference struct {
 	name string
 	// example has commands, and the last one gets different replies. Semicolons separate the commands, and spaces their
@@ -54,7 +54,7 @@ var differences = []difference{
 
 func TestDifferencesAreDocumented(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/use/redis.md")
+	page, err := os.ReadFile("../../docs/reference/redis-commands.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(page), "\n## Differences from Valkey\n")
 	section, _, _ = strings.Cut(section, "\n## ")
@@ -68,7 +68,7 @@ func TestDifferencesAreDocumented(t *testing.T) {
 		known = append(known, d.name)
 	}
 	if !slices.Equal(documented, known) {
-		t.Errorf("the table of differences in redis.md has the rows\n%q, want\n%q", documented, known)
+		t.Errorf("the table of differences in redis-commands.md has the rows\n%q, want\n%q", documented, known)
 	}
 }
 

@@ -9,15 +9,15 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
-// The table of docs/use/redis.md names each command, and no others. The script with the replies uses each too.
+// The table of commandsPage names each command, and no others. The script with the replies uses each too.
 func TestEachCommandIsDocumentedAndTested(t *testing.T) {
 	t.Parallel()
-	document, err := os.ReadFile("../../../../" + docsPage)
+	document, err := os.ReadFile("../../../../" + commandsPage)
 	noError(t, err)
 	script, err := os.ReadFile("../../../testdata/redis_commands.txt")
 	noError(t, err)
 
-	_, rows, _ := strings.Cut(string(document), "\n| command | |")
+	_, rows, _ := strings.Cut(string(document), "\n| command | remarks |")
 	rows, _, _ = strings.Cut(rows, "\n\n")
 	commands := newCommandTable()
 	documented := map[string]bool{}
@@ -27,7 +27,7 @@ func TestEachCommandIsDocumentedAndTested(t *testing.T) {
 			if i%2 == 1 {
 				documented[name] = true
 				if commands[name] == nil {
-					t.Errorf("%s has %s, which is no command", docsPage, quoted)
+					t.Errorf("%s has %s, which is no command", commandsPage, quoted)
 				}
 			}
 		}

@@ -5,8 +5,11 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
-// docsPage is the documentation page to which error messages refer.
-const docsPage = "docs/use/redis.md"
+// Error messages refer to these documentation pages.
+const (
+	docsPage     = "docs/use/redis.md"
+	commandsPage = "docs/reference/redis-commands.md"
+)
 
 // replyError is an error whose text is sent as the reply. Clients compare these texts, so they match those of Redis.
 // For a condition that does not exist in Redis, use an unsupportedError.

@@ -2,7 +2,7 @@
 // into the same operations that HTTP uses, and hands them to package request. Package dataplane creates the Server.
 //
 // The package stores no data, and contacts other nodes directly only for scripts. docs/use/redis.md describes the
-// commands for users, and DESIGN.md follows a command through the files.
+// ports for users, and DESIGN.md follows a command through the files.
 package redis
 
 import (

@@ -101,7 +101,7 @@ func unknownCommand(words [][]byte, name string) error {
 		}
 	}
 
-	text += "; " + docsPage + " lists the commands of Holdfast"
+	text += "; " + commandsPage + " lists the commands of Holdfast"
 	if slices.Contains(probes, parent) {
 		return replyError("ERR " + text)
 	}
