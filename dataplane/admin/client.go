@@ -2,8 +2,26 @@
 // manages roles and tokens, and reports the cluster's status. The holdfast command is built on it. To read and write
 // keys, use package client instead.
 //
-// Every command carries an operation ID, so it is applied at most once no matter how often the client retries it.
-// When a command fails, the error tells whether it may have been applied anyway: see [OutcomeUnknownError].
+// Pass the addresses of any nodes or coordinators to [New]. With TLS, the client must be able to reach a coordinator,
+// whereas without TLS a node can relay its commands. The examples drain a node and create a token.
+//
+// Every command carries an operation ID, so it is applied at most once no matter how often the client retries it. When
+// a command fails, the error tells you what to do:
+//
+//   - [ErrUnavailable]: nothing changed. Retry.
+//   - [ErrRejected]: the cluster's state does not allow the command. Fix the cause, and send a new command.
+//   - [ErrInvalid] or [ErrPermissionDenied]: fix the call, or use other credentials.
+//   - [OutcomeUnknownError]: the command may have been applied. Repeat it under the same operation ID.
+//
+// For example:
+//
+//	_, err := cluster.Drain(ctx, "n2")
+//	if unknown, ok := errors.AsType[*admin.OutcomeUnknownError](err); ok {
+//		_, err = cluster.WithOperationID(unknown.OperationID).Drain(ctx, "n2")
+//	}
+//
+// Only a result or ErrRejected settles an unknown outcome. After any other error, the first attempt may still have
+// been applied.
 //
 // This package is not a supported API: it may change in any release.
 package admin
