@@ -7,7 +7,6 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Experimental: these may change in any release.
 var (
 	// ErrStaleEpoch means that this node knows a later epoch of the partition.
 	ErrStaleEpoch = errors.New("stale epoch")

@@ -21,7 +21,6 @@ import (
 	"github.com/holdfast-io/holdfast/transport/resolver"
 )
 
-// Experimental: this may change in any release.
 const (
 	// DefaultRetryTimeout is the default of HTTPForwarder.RetryTimeout. It is longer than a
 	// failover.
@@ -50,8 +49,6 @@ const (
 //
 // If another server forwards a request that this process must not serve, the response is 421. WebSockets
 // are not forwarded.
-//
-// Experimental: this may change in any release.
 type HTTPForwarder struct {
 	Client *Client
 	// Service is the name of the servers' address in Config.Services: "10.0.0.7:10080", or a URL

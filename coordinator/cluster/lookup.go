@@ -25,8 +25,6 @@ type PartitionID = partition.ID
 type Epoch = partition.Epoch
 
 // Map is the partition map.
-//
-// Experimental: this may change in any release.
 type Map = partition.Map
 
 // Move is a replica on its way to another node.

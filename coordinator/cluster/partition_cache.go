@@ -16,7 +16,7 @@ type Partition struct {
 	Number partition.ID // the number in ID
 	Epoch  partition.Epoch
 	// Configuration is the partition's full configuration. It must not be modified.
-	Configuration *partition.Configuration // Experimental
+	Configuration *partition.Configuration
 
 	primary  *Node   // nil if the partition has none
 	replicas []*Node // the in-sync replicas, without the primary

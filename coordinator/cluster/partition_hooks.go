@@ -19,8 +19,6 @@ const (
 )
 
 // CopyEvent describes a partition that this node must copy.
-//
-// Experimental: this may change in any release.
 type CopyEvent struct {
 	Partition partition.ID
 	Epoch     partition.Epoch
@@ -53,8 +51,6 @@ func (e CopyEvent) ReportProgress(copied, total int64) {
 // CopyHook copies a partition to this node: see Protocol.OnCopy. The context
 // is cancelled when the copy is not needed any more, when the Client is closed, and after
 // Config.HookTimeout without progress.
-//
-// Experimental: this may change in any release.
 type CopyHook func(ctx context.Context, e CopyEvent) error
 
 // OnCopy registers a hook that copies a partition from its primary to this node.

@@ -12,19 +12,13 @@ import "github.com/holdfast-io/holdfast/partition"
 //   - The hooks of [Protocol.OnCopy] and [Protocol.OnTakeover] copy whole partitions.
 //
 // All methods are safe for concurrent use.
-//
-// Experimental: this may change in any release.
 type Protocol struct{ c *Client }
 
 // Protocol returns the methods for a server with a protocol of its own. The call costs nothing.
-//
-// Experimental: this may change in any release.
 func (c *Client) Protocol() Protocol { return Protocol{c} }
 
 // ProtocolConfig describes the disk of a server with a protocol of its own: see Config.Protocol. A server that
 // starts empty each time sets no field. Join copies the ProtocolConfig.
-//
-// Experimental: this may change in any release.
 type ProtocolConfig struct {
 	// Store is the random ID of the disk's contents. Zero means that the application starts
 	// empty each time; Join then generates an ID for this process.
@@ -66,6 +60,4 @@ type ProtocolConfig struct {
 }
 
 // StoredReplica is a replica on a node's disk, as reported in the node's registration.
-//
-// Experimental: this may change in any release.
 type StoredReplica = partition.StoredReplica

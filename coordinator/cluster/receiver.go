@@ -9,20 +9,14 @@ import (
 
 // ReceiverHeader is the HTTP header that names the process that a request is for, with the text of
 // Receiver or of Route.String. The receiver echoes the header in the response.
-//
-// Experimental: this may change in any release.
 const ReceiverHeader = "Holdfast-Receiver"
 
 // ErrMisdirected means that a message was meant for another process, and had no effect here. This happens when
 // a process, possibly of another cluster, takes over the address of one that has exited.
-//
-// Experimental: this may change in any release.
 var ErrMisdirected = errors.New("the message is for another process")
 
 // Receiver returns a name for a node's process that is safe to use in an HTTP header. A server sends it
 // with every message to that node, and the receiving process passes it to CheckReceiver.
-//
-// Experimental: this may change in any release.
 func Receiver(n *Node) string { return receiver(n.ID, n.Store, n.Incarnation()) }
 
 func receiver(id partition.NodeID, store partition.StoreID, incarnation partition.Incarnation) string {

@@ -19,8 +19,6 @@ const routeTimeout = time.Second
 const notForwarded = ""
 
 // Route identifies the node that serves a request for a key.
-//
-// Experimental: this may change in any release.
 type Route struct {
 	Partition *Partition
 	Node      *Node // the partition's primary

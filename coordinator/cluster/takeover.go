@@ -7,8 +7,6 @@ import (
 
 // TakeoverHook brings the in-sync replicas of a partition to the state of this node: see
 // Protocol.OnTakeover.
-//
-// Experimental: this may change in any release.
 type TakeoverHook func(ctx context.Context, w *Write) error
 
 // OnTakeover registers the hook that runs after this node has become a partition's primary,

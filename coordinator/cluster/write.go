@@ -24,8 +24,6 @@ var (
 
 // Write is one write of a partition's primary. It is valid until the function that received it
 // returns, and safe for concurrent use.
-//
-// Experimental: this may change in any release.
 type Write struct {
 	// Partition is the partition as it is configured in Epoch.
 	Partition *Partition
