@@ -14,6 +14,8 @@ import (
 
 	"github.com/alecthomas/kong"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/holdfast-io/holdfast/transport/textfile"
 )
 
 // configFlag is the path of a YAML file whose keys are flag names without the leading dashes. So that several commands
@@ -37,7 +39,7 @@ func (f configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
 	}
 
 	path, _ := ctx.FlagValue(trace.Flag).(configFlag)
-	text, err := os.ReadFile(kong.ExpandPath(string(path)))
+	text, err := textfile.Read(kong.ExpandPath(string(path)))
 	if err != nil {
 		return fmt.Errorf("config: %w", err)
 	}

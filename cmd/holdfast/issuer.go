@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
+	"github.com/holdfast-io/holdfast/transport/textfile"
 )
 
 type issuerCommand struct {
@@ -98,7 +98,7 @@ func (c *issuerSetCommand) checkSharing(ctx context.Context, t *terminal, cluste
 // readKeys fills in the keys or their URL. It parses a file locally, so that a private key is never sent.
 func (c *issuerSetCommand) readKeys(t *terminal, issuer *adminjson.SetIssuer) error {
 	if c.KeysCA != "" {
-		text, err := os.ReadFile(c.KeysCA)
+		text, err := textfile.Read(c.KeysCA)
 		if err != nil {
 			return fmt.Errorf("--keys-ca: %w", err)
 		}
@@ -112,7 +112,7 @@ func (c *issuerSetCommand) readKeys(t *terminal, issuer *adminjson.SetIssuer) er
 		return nil
 	}
 
-	text, err := os.ReadFile(c.Keys)
+	text, err := textfile.Read(c.Keys)
 	if err != nil {
 		return fmt.Errorf("--keys: %w", err)
 	}

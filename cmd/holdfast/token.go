@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
+	"github.com/holdfast-io/holdfast/transport/textfile"
 )
 
 type tokenCommand struct {
@@ -59,7 +59,7 @@ type tokenSignCommand struct {
 
 // Run prints a signed token, without contacting a cluster.
 func (c *tokenSignCommand) Run(t *terminal) error {
-	text, err := os.ReadFile(c.Key)
+	text, err := textfile.ReadPrivateKey(c.Key)
 	if err != nil {
 		return usageError(fmt.Errorf("--key: %w", err))
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/textfile"
 )
 
 // maxTransactionBytes limits how much input is read. It exceeds what a node accepts, so that the node rejects an
@@ -36,7 +37,7 @@ func (c *txnCommand) Run(ctx context.Context, t *terminal, kv *client.Client) er
 	}
 	defer in.Close()
 	transaction, err := readInterruptibly(ctx, func() ([]byte, error) {
-		return io.ReadAll(io.LimitReader(in, maxTransactionBytes))
+		return io.ReadAll(io.LimitReader(textfile.NewReader(in), maxTransactionBytes))
 	})
 	if err != nil {
 		return exitErrorf(exitNotApplied, "read the transaction: %w; nothing was changed", err)

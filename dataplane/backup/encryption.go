@@ -11,12 +11,12 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"io"
 	"os"
 	"slices"
 	"strings"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/textfile"
 )
 
 const (
@@ -53,12 +53,7 @@ func ReadKeys(path string) (Keys, error) {
 		return nil, fmt.Errorf("encryption key file: %w", err)
 	}
 
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, fmt.Errorf("encryption key file: %w", err)
-	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, maxKeyFileBytes+1))
+	text, err := textfile.Read(path)
 	if err != nil {
 		return nil, fmt.Errorf("encryption key file: %w", err)
 	}

@@ -191,6 +191,21 @@ func TestKeyFile(t *testing.T) {
 	}
 }
 
+func TestEncodingOfKeyFileDoesNotChangeKey(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "key")
+	for _, text := range []string{
+		strings.Repeat("ab", keyBytes),
+		"\ufeff" + strings.Repeat("ab", keyBytes) + "\r\n",
+		"\xff\xfe" + strings.Repeat("a\x00b\x00", keyBytes) + "\r\x00\n\x00",
+	} {
+		os.WriteFile(path, []byte(text), 0o600)
+		if keys, err := ReadKeys(path); err != nil || string(keys.current()) != strings.Repeat("\xab", keyBytes) {
+			t.Errorf("%q: got the keys %x and %v", text, keys, err)
+		}
+	}
+}
+
 func FuzzEncryptedManifest(f *testing.F) {
 	f.Add([]byte{})
 	f.Add(gzipped(`{"id":"a"}`))

@@ -7,10 +7,11 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"os"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/holdfast-io/holdfast/transport/textfile"
 )
 
 // ErrTokenNotSent means that a request was not sent, because others could read its token in transit.
@@ -86,7 +87,7 @@ func (t *Token) reloadAfterRejection(rejected string) (text string, isNew bool) 
 // read reads the file. If that fails, or the file is incomplete, the old text stays. The caller holds mu.
 func (t *Token) read() error {
 	t.readAt = time.Now()
-	content, err := os.ReadFile(t.file)
+	content, err := textfile.Read(t.file)
 	if err != nil {
 		return fmt.Errorf("read the token: %w", err)
 	}

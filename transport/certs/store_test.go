@@ -89,6 +89,9 @@ func TestBadCertificatesAreRejected(t *testing.T) {
 		"no CA":        {write(certs.CAFile, func([]byte) []byte { return nil }), "ca.crt has no certificate"},
 		"CA truncated": {write(certs.CAFile, func(b []byte) []byte { return b[:len(b)/2] }), "truncated"},
 		"CA damaged":   {write(certs.CAFile, func(b []byte) []byte { return append(b, "garbage"...) }), "not part of a certificate"},
+		"key with a passphrase": {write(certs.NodeKeyFile, func([]byte) []byte {
+			return []byte("-----BEGIN ENCRYPTED PRIVATE KEY-----\n")
+		}), "is encrypted with a passphrase"},
 		"CA is a leaf": {write(certs.CAFile, func([]byte) []byte {
 			text, err := os.ReadFile(filepath.Join(newDir(t, a, identity(certs.Node, "n1")), certs.NodeFile))
 			must(t, err)
@@ -217,6 +220,20 @@ func TestFilesArriveOneAfterAnother(t *testing.T) {
 	move(certs.NodeFile)
 	if err := s.Reload(); err != nil || s.Generation() == before {
 		t.Errorf("key and certificate: got %v, want the new certificate", err)
+	}
+}
+
+func TestFilesMayHaveByteOrderMarks(t *testing.T) {
+	t.Parallel()
+	a, _ := newCA(t)
+	dir := newDir(t, a, identity(certs.Node, "n1"))
+	for _, name := range []string{certs.CAFile, certs.NodeFile, certs.NodeKeyFile} {
+		text, err := os.ReadFile(filepath.Join(dir, name))
+		must(t, err, os.WriteFile(filepath.Join(dir, name), append([]byte("\ufeff"), text...), 0o600))
+	}
+
+	if got := open(t, dir, identity(certs.Node, "n1")).Identity(); got != identity(certs.Node, "n1") {
+		t.Errorf("got the identity %s, want that of n1", got)
 	}
 }
 

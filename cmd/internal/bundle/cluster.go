@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/textfile"
 )
 
 // ClusterFile stores a Cluster. It lies in the cluster's directory, next to the administrator's certificate and the CA.
@@ -78,7 +79,7 @@ func Names(configDir string) (names []string) {
 // Load reads the cluster in a directory.
 func Load(dir string) (*Cluster, error) {
 	path := filepath.Join(dir, ClusterFile)
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return nil, err
 	}

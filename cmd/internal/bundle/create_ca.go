@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"os"
 	"path/filepath"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/ca"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/textfile"
 )
 
 // openCA finds or generates the CA that signs the certificates, and sets c.ca and c.trustedPEM.
@@ -76,7 +76,7 @@ func (c *creation) loadCA() (err error) {
 // readTrusted reads the ca.crt that goes into every bundle. Some tools store a CA's key in the same file as its
 // certificate, and such a file must not be distributed.
 func readTrusted(path string) ([]byte, error) {
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/textfile"
 )
 
 // Bundle is a validated bundle. It is meant for a machine if Config.Node is set, and otherwise for an administrator.
@@ -195,7 +196,7 @@ func (b *Bundle) checkInstalled(h holder, dir string) error {
 	}
 
 	trustedFile := filepath.Join(dir, certs.CAFile)
-	trusted, err := os.ReadFile(trustedFile)
+	trusted, err := textfile.Read(trustedFile)
 	if err != nil {
 		return err
 	}

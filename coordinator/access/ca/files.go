@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/textfile"
 )
 
 // ErrExists means that a file would be replaced.
@@ -55,7 +56,7 @@ func certificateBeside(keyFile string) string {
 // Open loads a CA from its key file. It looks for the matching certificate in ca.crt, first in the directory of
 // the key and then in dirs. A ca.crt may contain other certificates too.
 func Open(keyFile string, dirs ...string) (*CA, error) {
-	text, err := os.ReadFile(keyFile)
+	text, err := textfile.ReadPrivateKey(keyFile)
 	if err != nil {
 		return nil, fmt.Errorf("key of the certificate authority: %w", err)
 	}
@@ -74,7 +75,7 @@ func Open(keyFile string, dirs ...string) (*CA, error) {
 
 	searched := append([]string{filepath.Dir(keyFile)}, dirs...)
 	for _, dir := range searched {
-		certificates, err := os.ReadFile(filepath.Join(dir, certs.CAFile))
+		certificates, err := textfile.Read(filepath.Join(dir, certs.CAFile))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -132,7 +133,7 @@ func (a *CA) Write(
 // ensureCAFile creates ca.crt in a directory, or checks that the existing file includes this CA.
 func (a *CA) ensureCAFile(dir string) error {
 	caFile := filepath.Join(dir, certs.CAFile)
-	text, err := os.ReadFile(caFile)
+	text, err := textfile.Read(caFile)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return writeFile(caFile, a.CertificatePEM())

@@ -8,9 +8,10 @@ import (
 	"fmt"
 	"net"
 	"net/url"
-	"os"
 	"strconv"
 	"strings"
+
+	"github.com/holdfast-io/holdfast/transport/textfile"
 )
 
 // allDatabases stands for the database of a URL that names none.
@@ -92,7 +93,7 @@ func parseDatabase(path string) (int, error) {
 func (c Config) loadTLS() (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if c.CAFile != "" {
-		text, err := os.ReadFile(c.CAFile)
+		text, err := textfile.Read(c.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("read the CA: %w", err)
 		}
@@ -103,13 +104,25 @@ func (c Config) loadTLS() (*tls.Config, error) {
 	}
 
 	if c.CertFile != "" || c.KeyFile != "" {
-		certificate, err := tls.LoadX509KeyPair(c.CertFile, c.KeyFile)
+		certificate, err := c.loadKeyPair()
 		if err != nil {
 			return nil, fmt.Errorf("read the client certificate: %w", err)
 		}
 		config.Certificates = []tls.Certificate{certificate}
 	}
 	return config, nil
+}
+
+func (c Config) loadKeyPair() (tls.Certificate, error) {
+	certificate, err := textfile.Read(c.CertFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := textfile.ReadPrivateKey(c.KeyFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(certificate, key)
 }
 
 func (e *endpoint) usesTLS() bool { return e.tls != nil }
