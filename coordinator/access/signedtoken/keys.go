@@ -134,10 +134,11 @@ func allowsVerifying(jwk []byte) bool {
 	purpose := struct {
 		Use        string   `json:"use"`
 		Operations []string `json:"key_ops"`
-	}{Use: "sig", Operations: []string{"verify"}}
+	}{Use: "sig"}
 
 	err := json.Unmarshal(jwk, &purpose)
-	return err == nil && purpose.Use == "sig" && slices.Contains(purpose.Operations, "verify")
+	isUnrestricted := len(purpose.Operations) == 0 // .NET writes an empty list for a key without restrictions
+	return err == nil && purpose.Use == "sig" && (isUnrestricted || slices.Contains(purpose.Operations, "verify"))
 }
 
 // algorithmOf returns the algorithm for a public key, or "" if the key is not supported.

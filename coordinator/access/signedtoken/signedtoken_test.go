@@ -205,6 +205,9 @@ func TestParseKeysIgnoresCertificatesAndReportsSkippedKeys(t *testing.T) {
 
 	for jwk, want := range map[string]string{
 		with(`"x5c":["AAAA"],"x5t":"?","x5t#S256":"?","x5u":":"`): "",
+		with(`"key_ops":[]`):          "",
+		with(`"key_ops":null`):        "",
+		with(`"key_ops":["encrypt"]`): "not meant for signatures",
 
 		with(`"use":"enc"`):                   `key 2 with the ID "k" is skipped: it is not meant for signatures`,
 		with(`"alg":"ECDH-ES"`):               `"ECDH-ES" instead of ES256`,
