@@ -82,7 +82,7 @@ func (u *Usage) add(c conn) error {
 func (u *Usage) addNotifications(c conn) error {
 	const setting = "notify-keyspace-events"
 	settings, err := redis.StringMap(c.do("config", "get", setting))
-	if err != nil && !isUnavailable(err) {
+	if err != nil && !hasCode(err, "ERR", "NOPERM") {
 		return err
 	}
 	events, isKnown := settings[setting]

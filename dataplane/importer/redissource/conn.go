@@ -49,6 +49,11 @@ func (e *endpoint) authenticate(c conn) (err error) {
 	case e.password != "":
 		_, err = c.do("AUTH", e.password)
 	}
+
+	// Before Redis 6, a wrong password has no code of its own.
+	if hasCode(err, "ERR") && !hasCode(err, "ERR max") {
+		return ConfigError{withoutArguments(err)}
+	}
 	return err
 }
 

@@ -55,7 +55,7 @@ func (c conn) info(section string) (fields, error) {
 func (c conn) hello() (fields, error) {
 	const protocolVersion = 2
 	reply, err := redis.Values(c.do("hello", protocolVersion))
-	if isMissingFeature(err) {
+	if hasCode(err, "ERR") {
 		return c.helloFromInfo()
 	}
 	if err != nil {

@@ -239,6 +239,8 @@ func (r *reader) receiveMemory(c *candidate, reply any) error {
 		c.isGone = true
 	case isUnavailable(err): // the import can do without this step, which only avoids reads
 		r.lacksMemoryUsage = true
+	case hasCode(err, "ERR"):
+		// The estimate stays for this key only, because the error may be temporary.
 	case err != nil:
 		return err
 	default:
@@ -287,7 +289,7 @@ func (r *reader) receiveFieldTTLs(c *candidate, reply any) error {
 	const noField = -2 // the reply of HPTTL for a field that does not exist
 	ttls, err := redis.Int64s(reply, nil)
 	switch {
-	case isMissingFeature(err):
+	case lacksCommand(err):
 		// A server without the command has no such TTLs. One that denies it may have them, so that is an error.
 		r.lacksFieldTTLs = true
 	case err != nil:

@@ -108,6 +108,44 @@ func TestMalformedRepliesAreErrors(t *testing.T) {
 	}
 }
 
+// Only a missing feature may skip a step that protects keys or TTLs.
+func TestStrayErrorIsNoMissingFeature(t *testing.T) {
+	t.Parallel()
+	const stringKey = scanReply + "+string|:1|" + execReplies + "$1|v|:-1|" + usageReplies
+	for step, test := range map[string]struct {
+		before, after string
+		missing       []string
+	}{
+		"HPTTL": {
+			untilCollection("hash") + "*2|$1|f|$1|v|:-1|", usageReplies,
+			[]string{"unknown command 'hpttl', with args beginning with: 'k'", "Command is not available: 'HPTTL'"},
+		},
+		"INFO": {
+			"*2|+mode|+standalone|", databaseReply + stringKey,
+			[]string{"unknown command `info`", "command 'info' is not allowed"},
+		},
+		"CLUSTER": {
+			"*0|", "+role:master|" + databaseReply + stringKey,
+			[]string{"This instance has cluster support disabled", "unsupported command"},
+		},
+		"SELECT": {
+			standaloneReplies + "+|:1|", stringKey,
+			[]string{"DB index is out of range", "invalid DB index", "SELECT is not allowed in cluster mode"},
+		},
+	} {
+		for _, text := range test.missing {
+			if keys, err := importFrom(test.before + "-ERR " + text + "|" + test.after); err != nil || len(keys) != 1 {
+				t.Errorf("%s with %q: got %+v, %v; want one key", step, text, keys, err)
+			}
+		}
+
+		keys, err := importFrom(test.before + "-ERR max requests limit exceeded|" + test.after)
+		if !hasCode(err, "ERR max requests") || errors.As(explain(err), new(ConfigError)) {
+			t.Errorf("%s over the quota: got %+v, %v; want that error, as a temporary one", step, keys, err)
+		}
+	}
+}
+
 // No reply causes a panic, or an error that controls the terminal.
 func FuzzReplies(f *testing.F) {
 	for _, replies := range validReplies {

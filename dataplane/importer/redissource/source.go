@@ -18,6 +18,8 @@ import (
 	"syscall"
 
 	"github.com/gomodule/redigo/redis"
+
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // maxProbedDatabases limits the search for databases without INFO, because a proxy may accept any number.
@@ -104,6 +106,17 @@ func (s *Source) Keys() (keys int) {
 	return keys
 }
 
+// Databases returns the databases that an import writes: the one that the URL names, or else those with keys.
+func (s *Source) Databases() (all []database.Number) {
+	for n := range database.Number(database.Count) {
+		hasKeys := slices.ContainsFunc(s.shards, func(sh *shard) bool { return sh.databases[int(n)] > 0 })
+		if hasKeys || int(n) == s.database {
+			all = append(all, n)
+		}
+	}
+	return all
+}
+
 // findServers asks the server in the URL whether it is standalone or part of a cluster, and records the shards.
 func (s *Source) findServers(c conn) error {
 	hello, err := c.hello()
@@ -121,7 +134,7 @@ func (s *Source) findServers(c conn) error {
 			return s.addCluster(slots)
 		}
 		// Mistaking a cluster's node for a standalone server would hide the other shards.
-		if mode == "cluster" || !isMissingFeature(err) {
+		if mode == "cluster" || !(lacksCommand(err) || isDisabled(err)) {
 			return err
 		}
 	}
@@ -193,7 +206,7 @@ func probeDatabases(c conn) (map[int]int, error) {
 	databases := map[int]int{}
 	for n := range maxProbedDatabases {
 		err := c.selectDatabase(n)
-		if isMissingFeature(err) {
+		if lacksDatabase(err) {
 			break
 		}
 		if err != nil {
