@@ -1,11 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/dataplane/importer"
@@ -13,6 +16,10 @@ import (
 
 // exportEnd is the last line of an export. A file without it is incomplete.
 const exportEnd = `{"end":true}`
+
+// maxExportLineBytes limits a line of an import. The longest valid line has 48 MiB, for a value of 8 MiB in which JSON
+// escapes every byte.
+const maxExportLineBytes = 64 << 20
 
 // exportLine is one key in an export. It records an absolute expiry time instead of a TTL, so that an import does not
 // extend the value's life.
@@ -38,31 +45,57 @@ func parseExportLine(text string) (line exportLine, isEnd bool, err error) {
 		if isExportEnd(text) { // the marker fails to decode, because exportLine has no field "end"
 			return line, true, nil
 		}
-		var semantic *json.SemanticError
-		if errors.As(err, &semantic) && semantic.Err != nil {
-			err = fmt.Errorf("%s: %w", semantic.JSONPointer, semantic.Err) // keep Go type names out of the message
-		}
-		return line, false, fmt.Errorf("line %.80q: %w", text, err)
+		return line, false, explainLineError(err)
 	}
 
-	err = line.validate(text)
+	err = line.validate()
 	return line, false, err
 }
 
-// validate checks that a line has exactly one key and one value. Its error quotes text, the line before decoding.
-func (l *exportLine) validate(text string) error {
-	lacksKey := len(l.Bytes()) == 0 || l.IsPrefix
-	lacksValue := l.Value == nil && l.ValueBase64 == nil
+// exportFields describes the content of each field that is not a plain string.
+var exportFields = map[string]string{
+	"key_base64":   "a string in base64",
+	"value":        "a string; to store JSON, encode it as a string, as tojson does in jq",
+	"value_base64": "a string in base64",
+	"expires_at":   `a time such as "2026-03-01T14:03:00Z"`,
+	"expires_in":   "expires_at instead",
+	"size":         "a whole number",
+	"is_prefix":    "false",
+}
+
+// explainLineError restates an error of the JSON decoder, whose own messages describe Go's types.
+func explainLineError(err error) error {
+	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		return fmt.Errorf("invalid JSON at byte %d: %w; %s", syntax.ByteOffset+1, syntax.Err, wantExportLine)
+	}
+
+	semantic, ok := errors.AsType[*json.SemanticError](err)
+	if !ok || semantic.JSONPointer == "" {
+		return errors.New(wantExportLine)
+	}
+	field, _, _ := strings.Cut(string(semantic.JSONPointer[1:]), "/")
+	if errors.Is(err, json.ErrUnknownName) {
+		return fmt.Errorf("unknown field %.80q: want key, value, expires_at, content_type, content_encoding, "+
+			"key_base64 or value_base64", field)
+	}
+	return fmt.Errorf("field %q: want %s", field, cmp.Or(exportFields[field], "a string"))
+}
+
+const wantExportLine = `want one JSON object on each line, such as {"key":"a","value":"1"}, and no array around them`
+
+// validate checks that a line has exactly one key and one value.
+func (l *exportLine) validate() error {
 	switch {
 	case l.Text != "" && l.Base64 != nil:
-		return fmt.Errorf("line %.80q has both key and key_base64: leave one out", text)
+		return errors.New(`both "key" and "key_base64" are set: leave one out`)
 	case l.Value != nil && l.ValueBase64 != nil:
-		return fmt.Errorf("line %.80q has both value and value_base64: leave one out", text)
-	case lacksKey || lacksValue:
-		return fmt.Errorf("line %.80q has no key or no value: use the output of holdfast export", text)
+		return errors.New(`both "value" and "value_base64" are set: leave one out`)
+	case len(l.Bytes()) == 0 || l.IsPrefix:
+		return errors.New(`field "key" is missing or empty, or is only a prefix`)
+	case l.Value == nil && l.ValueBase64 == nil:
+		return errors.New(`field "value" is missing`)
 	case l.ExpiresIn != nil:
-		return fmt.Errorf("line %.80q uses expires_in, which lacks a start time: "+
-			"use expires_at, as holdfast export does", text)
+		return errors.New(`field "expires_in" lacks a start time: use expires_at, as holdfast export does`)
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/dataplane/importer"
+	"github.com/holdfast-io/holdfast/transport/textfile"
 )
 
 type importCommand struct {
@@ -54,9 +55,12 @@ func (c *importCommand) importFile(ctx context.Context, t *terminal, kv *client.
 	switch {
 	case err != nil:
 		return err
+	case progress.firstInvalid != nil:
+		return usageErrorf("%s failed; correct any that are invalid or too large, "+
+			"then import this command's output; first error: %w",
+			plural(progress.failed, "line", "lines"), progress.firstInvalid)
 	case progress.failed > 0:
-		return exitErrorf(exitNotApplied,
-			"%s failed; correct any that are invalid or too large, then import this command's output; first error: %w",
+		return exitErrorf(exitNotApplied, "%s failed; import this command's output to retry; first error: %w",
 			plural(progress.failed, "line", "lines"), progress.firstErr)
 	case !complete:
 		return fmt.Errorf("the file is incomplete: its last line is not %s; the keys it contains were imported",
@@ -92,16 +96,20 @@ func importLines(
 ) (complete bool, _ error) {
 	defer to.Wait(ctx) // the counts are final only after the last batch
 
-	reader := bufio.NewReader(in)
-	for {
-		line, err := readInterruptibly(ctx, func() (string, error) { return reader.ReadString('\n') })
+	reader := bufio.NewReader(textfile.NewReader(in))
+	for number := 1; ; number++ {
+		line, err := readInterruptibly(ctx, func() (string, error) { return readLine(reader) })
 		if ctx.Err() != nil {
 			return false, ctx.Err()
+		}
+		if errors.Is(err, bufio.ErrTooLong) {
+			return false, usageErrorf("line %d is too long: want at most %v, with one key on each line; "+
+				"the import has stopped there", number, byteSize(maxExportLineBytes))
 		}
 
 		// A final line without a newline arrives together with the error.
 		if line = strings.TrimSpace(line); line != "" {
-			complete = importLine(ctx, line, to, progress)
+			complete = importLine(ctx, number, line, to, progress)
 		}
 		if errors.Is(err, io.EOF) {
 			return complete, nil
@@ -112,14 +120,36 @@ func importLines(
 	}
 }
 
+// readLine is like ReadString, with a limit. bufio.Scanner has one too, but searches the whole line again after each
+// read, which takes minutes for a long line.
+func readLine(r *bufio.Reader) (string, error) {
+	var line strings.Builder
+	for {
+		part, err := r.ReadSlice('\n')
+		if line.Len()+len(part) > maxExportLineBytes {
+			return "", bufio.ErrTooLong
+		}
+		line.Write(part)
+		if !errors.Is(err, bufio.ErrBufferFull) {
+			return line.String(), err
+		}
+	}
+}
+
 // importLine adds a line to the next batch, and reports whether the line ends an export.
-func importLine(ctx context.Context, line string, to *importer.Importer, p *importProgress) (isEnd bool) {
+func importLine(ctx context.Context, number int, line string, to *importer.Importer, p *importProgress) (isEnd bool) {
 	size := len(line) + len("\n")
-	done := func(err error) { p.note(size, err, func() string { return line }) }
+	done := func(err error) {
+		if err != nil {
+			err = fmt.Errorf("line %d: %w", number, err)
+		}
+		p.note(size, err, func() string { return line })
+	}
+
 	item, isEnd, err := parseExportLine(line)
 	switch {
 	case err != nil:
-		done(err)
+		done(usageError(err))
 	case isEnd:
 		to.Flush(ctx) // in a pipe, the next export may not begin for a while
 	default:

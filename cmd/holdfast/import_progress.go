@@ -40,6 +40,8 @@ type importProgress struct {
 	unfit    int   // Redis keys that Holdfast cannot store
 	failed   int   // keys with any other error
 	firstErr error // the error of the first key that failed
+	// firstInvalid is the first of those errors that a retry cannot fix, such as a malformed line or a denied key.
+	firstInvalid error
 }
 
 func newImportProgress(t *terminal, name string, total int64) *importProgress {
@@ -94,6 +96,9 @@ func (p *importProgress) note(size int, err error, failureLine func() string) {
 		p.failed++
 		if p.firstErr == nil {
 			p.firstErr = err
+		}
+		if p.firstInvalid == nil && exitCodeOf(dataError(err)) == exitUsage {
+			p.firstInvalid = err
 		}
 		fmt.Fprintln(p.out, failureLine())
 	}

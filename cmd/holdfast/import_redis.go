@@ -11,7 +11,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/dataplane/importer"
 	"github.com/holdfast-io/holdfast/dataplane/importer/redissource"
+	"github.com/holdfast-io/holdfast/partition/database"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/textfile"
 )
 
 // These environment variables hold the credentials for Redis, which other users could see if they were flags.
@@ -25,6 +27,7 @@ const (
 type redisSourceFlags struct {
 	From             string   `group:"source" env:"-" placeholder:"URL" help:"Redis server, or any node of a Redis Cluster: redis://USER@HOST:PORT/DATABASE, or rediss:// for TLS. Only HOST is required. Without DATABASE, all databases are copied."`
 	DryRun           bool     `group:"source" env:"-" help:"Instead of importing, check for keys that do not fit, unsupported commands and eviction. Does not require a Holdfast cluster."`
+	Merge            bool     `group:"source" env:"-" excludes:"dry-run" help:"Import into databases that already have keys, for example to repeat an interrupted import. Keys with the same names are overwritten, and all others stay."`
 	FromPasswordFile filePath `group:"source" env:"-" placeholder:"FILE" computed:"HOLDFAST_FROM_PASSWORD" help:"File containing the password, unless the URL includes it. HOLDFAST_FROM_USER can supply the user name."`
 	FromCA           filePath `group:"source" env:"-" name:"from-ca" placeholder:"FILE" computed:"the CAs of the system" help:"CA certificate of the Redis servers."`
 	FromCert         filePath `group:"source" env:"-" placeholder:"FILE" and:"client" help:"Client certificate for Redis."`
@@ -42,7 +45,7 @@ func (f redisSourceFlags) openSource(ctx context.Context) (*redissource.Source, 
 		KeyFile:  string(f.FromKey),
 	}
 	if f.FromPasswordFile != "" {
-		text, err := os.ReadFile(string(f.FromPasswordFile))
+		text, err := textfile.Read(string(f.FromPasswordFile))
 		if err != nil {
 			return nil, usageErrorf("--from-password-file: %w", err)
 		}
@@ -95,6 +98,11 @@ func (c *importCommand) importRedis(ctx context.Context, t *terminal, kv *client
 	if err := cluster.ClusterVersion.CheckSupported(); err != nil {
 		return exitErrorf(exitPrecondition, "import from Redis: %w", err)
 	}
+	if !c.Merge {
+		if err := checkDatabasesEmpty(ctx, kv, source.Databases()); err != nil {
+			return err
+		}
+	}
 
 	fmt.Fprintf(t.err, "Importing %s from %v.\n", plural(source.Keys(), "key", "keys"), source)
 	p := newImportProgress(t, "import", int64(source.Keys()))
@@ -107,12 +115,36 @@ func (c *importCommand) importRedis(ctx context.Context, t *terminal, kv *client
 	}
 
 	if ctx.Err() != nil {
-		return exitErrorf(exitNotApplied, "the import is incomplete: %w", errInterrupted)
+		return exitErrorf(exitNotApplied, "the import is incomplete: %w; %s", errInterrupted, repeatAdvice)
 	}
 	if err != nil {
-		return sourceError(fmt.Errorf("the import is incomplete: %w", err))
+		return sourceError(fmt.Errorf("the import is incomplete: %w; %s", err, repeatAdvice))
 	}
 	return skippedKeysError(p)
+}
+
+const repeatAdvice = "to repeat an interrupted import while the writers are still stopped, add --merge"
+
+// checkDatabasesEmpty fails if one of the databases has a key. An import deletes nothing and overwrites blindly, so it
+// would keep the keys that Redis has deleted since an earlier import, and undo newer writes.
+func checkDatabasesEmpty(ctx context.Context, kv *client.Client, databases []database.Number) error {
+	for _, n := range databases {
+		name, err := importer.FirstKey(ctx, kv, n)
+		if errors.Is(err, client.ErrPermissionDenied) {
+			return usageErrorf("nothing was imported: check that database %d is empty: %w; "+
+				"grant the verb list, or add --merge to import without this check", n, err)
+		}
+		if err != nil {
+			return dataError(fmt.Errorf("nothing was imported: check that database %d is empty: %w", n, err))
+		}
+		if name != "" {
+			return exitErrorf(exitPrecondition, "nothing was imported: database %d already has keys, such as %q. "+
+				"An import would overwrite newer values, and keep the keys that Redis has deleted. "+
+				"For an exact copy, first clear the database in Holdfast with FLUSHDB. To keep its keys, or %s",
+				n, name, repeatAdvice)
+		}
+	}
+	return nil
 }
 
 // copyKeys imports every key of the source, and records each result in p. It fails only if it cannot read the source.
@@ -144,10 +176,9 @@ func skippedKeysError(p *importProgress) error {
 		errors.As(p.firstErr, new(redissource.ConfigError))
 	switch {
 	case isMisconfigured:
-		return usageErrorf("%s not imported; first error: %w", skipped, p.firstErr)
+		return usageErrorf("%s not imported; first error: %w; %s", skipped, p.firstErr, repeatAdvice)
 	case p.failed > 0:
-		return exitErrorf(exitNotApplied, "%s not imported; repeat the import; first error: %w",
-			skipped, p.firstErr)
+		return exitErrorf(exitNotApplied, "%s not imported; first error: %w; %s", skipped, p.firstErr, repeatAdvice)
 	case p.unfit > 0:
 		return exitErrorf(exitDegraded, "%s; see docs/use/migrate.md#keys-that-do-not-fit",
 			plural(p.unfit, "key does not fit, and was not imported", "keys do not fit, and were not imported"))

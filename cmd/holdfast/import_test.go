@@ -13,7 +13,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"unicode"
 
+	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/importer"
 	"github.com/holdfast-io/holdfast/dataplane/importer/redissource"
@@ -28,8 +30,8 @@ func TestImportPrintsFailedLines(t *testing.T) {
 		for in, want := range map[string]string{bad + exportEnd + "\n": bad + exportEnd + "\n", bad: bad} {
 			var out bytes.Buffer
 			code := runInMemory(t.Context(), []string{"import", "--server", "http://127.0.0.1:1"}, strings.NewReader(in), &out, io.Discard)
-			if code != exitNotApplied || out.String() != want {
-				t.Errorf("import %q: got exit code %d and %q, want %d and %q", in, code, out.String(), exitNotApplied, want)
+			if code != exitUsage || out.String() != want {
+				t.Errorf("import %q: got exit code %d and %q, want %d and %q", in, code, out.String(), exitUsage, want)
 			}
 		}
 	})
@@ -110,8 +112,8 @@ func TestImportRetriesOnlyFailedKeys(t *testing.T) {
 			t.Errorf("got the lines %q, want %q", printed, want)
 		}
 
-		if code != exitNotApplied {
-			t.Errorf("got exit code %d, want %d: %s", code, exitNotApplied, errOut)
+		if code != exitUsage {
+			t.Errorf("got exit code %d, want %d: %s", code, exitUsage, errOut)
 		}
 		for _, want := range []string{"1001 keys imported", "6 lines failed; correct any that are invalid"} {
 			if !strings.Contains(errOut, want) {
@@ -126,6 +128,64 @@ func TestImportRetriesOnlyFailedKeys(t *testing.T) {
 		}
 		if len(node.written) != keys+3 {
 			t.Errorf("%d keys were written, want %d", len(node.written), keys+3)
+		}
+	})
+}
+
+func TestImportNamesLineAndField(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		line, want string
+		code       int
+	}{
+		{`{"key":"b","value":{"percent":20}}`, `field "value": want a string`, exitUsage},
+		{`{"key":7,"value":""}`, `field "key": want a string`, exitUsage},
+		{`{"key":"b","value_base64":"?"}`, `field "value_base64": want a string in base64`, exitUsage},
+		{`{"key":"b","value":"","expires_at":"tomorrow"}`, `field "expires_at": want a time`, exitUsage},
+		{`{"key":"b","value":"","ttl":"30m"}`, `unknown field "ttl": want key, value, expires_at`, exitUsage},
+		{`{"key":"b"}`, `field "value" is missing`, exitUsage},
+		{`[{"key":"b","value":""}]`, "want one JSON object on each line", exitUsage},
+		{`{"key":"b",}`, "invalid JSON at byte 11", exitUsage},
+		{`{"key":"invalid","value":""}`, "", exitUsage},
+		{`{"key":"too large","value":""}`, "", exitUsage},
+		{`{"key":"always lost","value":""}`, "", exitNotApplied},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			server := memnet.NewHTTPServer(&batchNode{written: map[string]int{}})
+			defer server.Close()
+
+			input := `{"key":"a","value":""}` + "\n\n" + test.line + "\n" + exportEnd
+			code, _, errOut := execute(t, input, "import", "--server", server.URL)
+			if want := "line 3: " + test.want; code != test.code || !strings.Contains(errOut, want) || strings.Contains(errOut, "Go ") {
+				t.Errorf("%s: got exit code %d and %q, want %d and %q", test.line, code, errOut, test.code, want)
+			}
+		})
+	}
+}
+
+func TestImportStopsAtEndlessLine(t *testing.T) {
+	t.Parallel()
+	code, out, errOut := execute(t, "", "import", "/dev/zero")
+	if code != exitUsage || out != "" || !strings.Contains(errOut, "line 1 is too long: want at most 64 MiB") {
+		t.Errorf("got exit code %d, %d bytes of output and %q", code, len(out), errOut)
+	}
+
+	const escapedByte, otherFields = int64(len(`\u0000`)), 1 << 20
+	if longest := (dataplane.Limits{}).WithDefaults().MaxValueBytes*escapedByte + otherFields; longest > maxExportLineBytes {
+		t.Errorf("a valid line can have %d bytes, which exceeds the limit", longest)
+	}
+}
+
+func FuzzParseExportLine(f *testing.F) {
+	f.Add(`{"key":"a","value_base64":"Yg==","expires_at":"2026-03-01T14:03:00Z"}`)
+	f.Add(`{"\u001b":[1],"\u001b":2}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		line, isEnd, err := parseExportLine(text)
+		if err != nil && strings.ContainsFunc(err.Error(), unicode.IsControl) {
+			t.Errorf("%q: got the error %q, want no control character in it", text, err)
+		}
+		if err == nil && !isEnd && line.record().Key == "" {
+			t.Errorf("%q: got a record without a key", text)
 		}
 	})
 }
@@ -161,7 +221,7 @@ func TestImportKeepsTimeOfExpiry(t *testing.T) {
 		source := newFakeNode(t, map[string]string{
 			"GET /v1/kv": `{"items":[{"key":"ended","value":"v","expires_in":6},{"key":"later","value":"v","expires_in":60}]}`,
 		}, http.StatusOK)
-		_, export, _ := execute(t, "", "export", "--server", source)
+		_, export, _ := execute(t, "", "export", "--snapshot=false", "--server", source)
 		<-time.After(8 * time.Second)
 
 		var batch []byte
@@ -206,13 +266,13 @@ func TestImportReadsAllOfItsInput(t *testing.T) {
 		{[]string{a, `{"end": true}`, b, " {\t\"\\u0065nd\" : true }\r"}, 2, exitOK},
 		{[]string{a, `{"key":"b","value":"","expires_at":"0001-01-01T00:00:00Z"}`, exportEnd}, 1, exitOK},
 		{[]string{a, exportEnd, b}, 2, exitFailure},
-		{[]string{a, exportEnd, "garbage"}, 1, exitNotApplied},
-		{[]string{a, exportEnd + b, exportEnd}, 1, exitNotApplied},
-		{[]string{a, `{"end":false}`}, 1, exitNotApplied},
-		{[]string{a, `{"end":false,"end":true}`}, 1, exitNotApplied},
-		{[]string{`{"end":true,"key":"a","value":""}`}, 0, exitNotApplied},
-		{[]string{`{"key":"a","key_base64":"Yg==","value":""}`, exportEnd}, 0, exitNotApplied},
-		{[]string{`{"key":"a","value":"","value_base64":"Yg=="}`, exportEnd}, 0, exitNotApplied},
+		{[]string{a, exportEnd, "garbage"}, 1, exitUsage},
+		{[]string{a, exportEnd + b, exportEnd}, 1, exitUsage},
+		{[]string{a, `{"end":false}`}, 1, exitUsage},
+		{[]string{a, `{"end":false,"end":true}`}, 1, exitUsage},
+		{[]string{`{"end":true,"key":"a","value":""}`}, 0, exitUsage},
+		{[]string{`{"key":"a","key_base64":"Yg==","value":""}`, exportEnd}, 0, exitUsage},
+		{[]string{`{"key":"a","value":"","value_base64":"Yg=="}`, exportEnd}, 0, exitUsage},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			node := &batchNode{written: map[string]int{}}

@@ -106,8 +106,28 @@ func TestImportCopiesRedis(t *testing.T) {
 	changed := source.contents()
 	delete(changed, "0/list")
 	maps.Copy(want, changed)
-	wantImport(t, target.nodes, "--from "+source.url()+"/1", 0, "3 keys imported")
+	wantImport(t, target.nodes, "--merge --from "+source.url()+"/1", 0, "3 keys imported")
 	wantContents(t, target.contents(), want)
+}
+
+func TestImportRefusesDatabasesWithKeys(t *testing.T) {
+	t.Parallel()
+	source := startRedis(t)
+	target := startImportTarget(t)
+	source.run("set session x", "set balance 100", "select 2", "set other x")
+	target.run("select 1", "set unrelated x", "select 0")
+	wantImport(t, target.nodes, "--from "+source.url(), 0, "3 keys imported")
+
+	source.run("select 0", "del session")
+	target.run("set balance 30")
+	want := target.contents()
+	wantImport(t, target.nodes, "--from "+source.url(), 3, `database 0 already has keys, such as "balance"`, "--merge")
+	wantImport(t, target.nodes, "--from "+source.url()+"/1", 3, `database 1 already has keys, such as "unrelated"`)
+	wantContents(t, target.contents(), want)
+
+	target.run("select 0", "flushdb")
+	wantImport(t, target.nodes, "--from "+source.url(), 3, "database 2 already has keys")
+	wantImport(t, target.nodes, "--from "+source.url()+"/0", 0, "1 key imported")
 }
 
 // The checks of length and memory reject no collection that fits. These have nearly 1 MiB of short elements.
@@ -176,7 +196,8 @@ func TestImportReadsChangingKeysConsistently(t *testing.T) {
 	source.run("del grown long")
 	wantContents(t, target.contents(), source.contents())
 
-	wantImport(t, target.nodes, "--from "+startInterceptor(t, source, func() bool { return false }), 4, "the import is incomplete")
+	wantImport(t, target.nodes, "--merge --from "+startInterceptor(t, source, func() bool { return false }), 4,
+		"the import is incomplete", "add --merge")
 }
 
 // startProxy starts a proxy that edits the response to /v1/cluster. An import asks for that before it reads any key.
@@ -229,7 +250,7 @@ func TestImportFromRedisCluster(t *testing.T) {
 	for _, n := range nodes {
 		n.run("config set cluster-preferred-endpoint-type unknown-endpoint")
 	}
-	wantImport(t, target.nodes, "--from "+nodes[0].url(), 0, "4 keys imported")
+	wantImport(t, target.nodes, "--merge --from "+nodes[0].url(), 0, "4 keys imported")
 
 	moveSlot := target.startProxy(t, func(response string) string {
 		for _, n := range []*redisServer{nodes[1], nodes[0]} {
@@ -237,7 +258,7 @@ func TestImportFromRedisCluster(t *testing.T) {
 		}
 		return response
 	})
-	wantImport(t, moveSlot, "--from "+nodes[1].url(), 4, "the import is incomplete", "migrating slots")
+	wantImport(t, moveSlot, "--merge --from "+nodes[1].url(), 4, "the import is incomplete", "migrating slots")
 
 	nodes[0].run("cluster setslot 7 migrating " + nodes[1].text("cluster", "myid"))
 	wantImport(t, target.nodes, "--from "+nodes[1].url(), 4, "migrating slots")
@@ -325,7 +346,7 @@ func TestImportNamesKeysThatTargetDenies(t *testing.T) {
 	c.run("role", "set", "app", "--grant", "write:app/")
 	c.run("role", "set", "cache", "--database", "1", "--grant", "write:")
 
-	importAs := func(role, database string, code int, texts ...string) {
+	importAs := func(role, urlSuffix string, code int, texts ...string) {
 		t.Helper()
 		token := tokenText.FindString(c.run("token", "create", "--role", role))
 		waitUntil(t, time.Minute, "the node knows the token", func() error {
@@ -335,12 +356,13 @@ func TestImportNamesKeysThatTargetDenies(t *testing.T) {
 			return nil
 		})
 		file := writeTestFile(t, filepath.Join(t.TempDir(), "token"), token)
-		wantImport(t, c.Nodes, "--certs-dir "+c.ClientCerts+" --token-file "+file+" --from "+source.url()+database, code, texts...)
+		wantImport(t, c.Nodes, "--certs-dir "+c.ClientCerts+" --token-file "+file+" --from "+source.url()+urlSuffix, code, texts...)
 	}
 
-	importAs("app", "", 2, "1 key imported", `db 0, key "c"`, `db 1, key "app/a"`, `db 1, key "b"`)
-	importAs("cache", "", 2, "2 keys imported", `db 0, key "c"`, `db 0, key "app/a"`)
-	importAs("cache", "/1", 0, "2 keys imported")
+	importAs("app", "", 2, "nothing was imported", "grant the verb list, or add --merge")
+	importAs("app", " --merge", 2, "1 key imported", `db 0, key "c"`, `db 1, key "app/a"`, `db 1, key "b"`)
+	importAs("cache", " --merge", 2, "2 keys imported", `db 0, key "c"`, `db 0, key "app/a"`)
+	importAs("cache", "/1 --merge", 0, "2 keys imported")
 }
 
 func TestAllTypesAndDatabasesSurviveBackupAndExport(t *testing.T) {
@@ -424,12 +446,12 @@ func TestImportWithTLSAndPasswords(t *testing.T) {
 		{"redis://weak:secret@" + source.addr, 2, "'pttl'"},
 		{"redis://:secret@" + withoutAuth.addr, 2, "unknown command 'AUTH'"},
 	} {
-		if output := wantImport(t, target.nodes, "--from "+test.args, test.code, test.text); strings.Contains(output, "secret") {
+		if output := wantImport(t, target.nodes, "--merge --from "+test.args, test.code, test.text); strings.Contains(output, "secret") {
 			t.Errorf("import --from %s prints the password: %s", test.args, output)
 		}
 	}
 
-	startClientShell(t, target.nodes[0].HTTP).want("HOLDFAST_FROM_USER=reader HOLDFAST_FROM_PASSWORD=secret/1 holdfast import --from "+source.url(),
+	startClientShell(t, target.nodes[0].HTTP).want("HOLDFAST_FROM_USER=reader HOLDFAST_FROM_PASSWORD=secret/1 holdfast import --merge --from "+source.url(),
 		"...", "1 key imported.")
 }
 

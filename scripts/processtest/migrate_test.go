@@ -66,6 +66,7 @@ func TestMigrateFromRedis(t *testing.T) {
 	s.runSection("Will my application work?", "old:6379", source.addr)
 
 	source.run("del events")
+	target.run("flushall")
 	s.runSection("Passwords, permissions and TLS", "old:6379", source.addr)
 	s.want("holdfast import --from redis://import@"+source.addr+" --from-password-file password --dry-run 2>&1 | grep -c unknown", "0")
 	s.want("redis-cli -u "+source.url()+" acl log | grep -c .", "0") // the user has had every permission that the commands asked for
@@ -270,7 +271,7 @@ func TestMigrateFromEtcdReportsLongKey(t *testing.T) {
 	m.put(map[string]string{longest: "fits", longest + "k": "too long", "z": "last"})
 
 	m.want(m.writeScript()+"; echo exit code $?",
-		"..."+base64.StdEncoding.EncodeToString([]byte(longest+"k"))+"...", "2 keys imported.", "...", "exit code 4")
+		"..."+base64.StdEncoding.EncodeToString([]byte(longest+"k"))+"...", "2 keys imported.", "...", "exit code 2")
 	wantStrings(t, m.target, map[string]string{longest: "fits", "z": "last"})
 }
 
