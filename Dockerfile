@@ -20,7 +20,7 @@ COPY --from=build /src/bin/holdfast /bin/holdfast
 COPY --from=build /src/bin/licenses /usr/share/doc/holdfast
 # A new volume takes its owner and mode from /data or /tmp. COPY keeps the mode only of directories below its source.
 COPY --from=build --chown=65532:65532 /src/bin/root /
-# dev, export --snapshot and backup verify --restore write there, as any user, also if the root is read-only.
+# dev, export and backup verify --restore write there, as any user, also if the root is read-only.
 VOLUME /tmp
 ENV PATH=/bin
 USER 65532:65532

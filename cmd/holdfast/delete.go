@@ -62,7 +62,7 @@ func (c *deleteCommand) deletePrefix(ctx context.Context, t *terminal, kv *clien
 			return err
 		}
 		if count == 0 {
-			return nil
+			return unmatchedPrefixError(prefix)
 		}
 		if err := t.confirm(ctx); err != nil {
 			return err
@@ -73,6 +73,9 @@ func (c *deleteCommand) deletePrefix(ctx context.Context, t *terminal, kv *clien
 	if err != nil {
 		progress := plural(deleted, "key was deleted", "keys were deleted")
 		return dataError(fmt.Errorf("%w; %s, run the command again to delete the others", err, progress))
+	}
+	if err := unmatchedPrefixError(prefix); err != nil && deleted == 0 {
+		return err
 	}
 	if c.JSON {
 		return printJSON(t.out, map[string]int{"deleted": deleted})

@@ -9,10 +9,12 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -21,32 +23,51 @@ import (
 type exportCommand struct {
 	serverFlags
 	Prefix   string `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"Export only keys with this prefix."`
-	Snapshot bool   `env:"-" help:"Export a consistent point in time by way of a temporary backup of all keys in TMPDIR. The output is unsorted. Requires the backup capability."`
+	Snapshot *bool  `env:"-" computed:"true without --prefix" help:"Export a consistent point in time, unsorted, by way of a temporary copy of all keys in TMPDIR. Requires the backup capability. With --snapshot=false, the export is a sorted list, which may contain a part of a transaction."`
 	Partial  bool   `env:"-" help:"Like --snapshot, but skip unavailable partitions and list them. The exit code is 6 if there are any."`
 }
 
-// Run prints one key with its value per line. Without --snapshot, a key that changes during the export may appear
-// with either its old or its new value.
+// Run prints one key with its value per line.
 func (c *exportCommand) Run(ctx context.Context, t *terminal, kv *client.Client, cluster *admin.Client) error {
-	w := exportWriter{out: bufio.NewWriter(t.out)}
-	if c.Snapshot || c.Partial {
-		return c.exportSnapshot(ctx, t, cluster, &w)
+	w := &exportWriter{out: bufio.NewWriter(t.out)}
+	switch {
+	case c.Partial && c.forbidsSnapshot():
+		return usageErrorf("--partial requires a snapshot; leave out --snapshot=false")
+	case c.forbidsSnapshot():
+		return c.exportList(ctx, kv, w)
+	case c.Snapshot != nil || c.Partial || c.Prefix == "":
+		return c.exportSnapshot(ctx, t, cluster, w)
 	}
 
+	// Falling back is possible only before the first key, because the snapshot would repeat what was printed.
+	err := c.exportList(ctx, kv, w)
+	if w.keys > 0 || !snapshotMaySucceed(ctx, kv, err) {
+		return err
+	}
+	fmt.Fprintln(t.err, err)
+	fmt.Fprintln(t.err, "Partitions have too few replicas in sync, so the export continues as with --snapshot.")
+	return c.exportSnapshot(ctx, t, cluster, w)
+}
+
+func (c *exportCommand) forbidsSnapshot() bool { return c.Snapshot != nil && !*c.Snapshot }
+
+// exportList prints the keys of a list. A key that changes meanwhile may appear with its old or its new value.
+func (c *exportCommand) exportList(ctx context.Context, kv *client.Client, w *exportWriter) error {
 	for item, err := range kv.List(ctx, c.Prefix, client.WithValues()) {
-		// Falling back is possible only before the first key, because the snapshot would repeat what was printed.
-		if err != nil && w.keys == 0 && snapshotMaySucceed(ctx, kv, err) {
-			fmt.Fprintln(t.err, err)
-			fmt.Fprintln(t.err, "Partitions have too few replicas in sync, so the export continues as with --snapshot.")
-			return c.exportSnapshot(ctx, t, cluster, &w)
-		}
 		if err != nil {
 			return w.abort(err)
 		}
-
 		if err := w.write(&item); err != nil {
 			return w.abort(err)
 		}
+	}
+	return c.finish(w)
+}
+
+// finish ends a complete export, unless its prefix was a mistake.
+func (c *exportCommand) finish(w *exportWriter) error {
+	if err := unmatchedPrefixError(c.Prefix); err != nil && w.keys == 0 {
+		return err
 	}
 	return w.finish()
 }
@@ -70,34 +91,66 @@ func isBelowMinInSync(ctx context.Context, kv *client.Client) bool {
 // snapshotRate is the default rate of backups, in bytes per second.
 const snapshotRate = 32 << 20
 
+// listAdvice is the way out if a snapshot is not possible.
+const listAdvice = "add --snapshot=false for an export that may contain a part of a transaction"
+
 // exportSnapshot prints the keys of a temporary backup. A partial export omits the end marker, so that an import
 // reports the file as incomplete.
-func (c *exportCommand) exportSnapshot(
-	ctx context.Context, t *terminal, cluster *admin.Client, w *exportWriter,
-) (err error) {
+func (c *exportCommand) exportSnapshot(ctx context.Context, t *terminal, cluster *admin.Client, w *exportWriter) error {
 	source, err := newRemoteSource(ctx, cluster)
+	if errors.Is(err, admin.ErrPermissionDenied) {
+		return usageErrorf("%w; a consistent export requires the backup capability: use a role that has it, or %s",
+			err, listAdvice)
+	}
 	if err != nil {
 		return err
 	}
 
-	dir, err := os.MkdirTemp("", "holdfast-export-")
+	temporary, err := bucket.NewTemporary(os.TempDir())
 	if err != nil {
-		return err
+		return tempDirError(err)
 	}
-	defer func() { err = errors.Join(err, w.out.Flush(), os.RemoveAll(dir)) }()
-	r, err := openRepository(dir)
-	if err != nil {
-		return err
+	defer temporary.Close()
+	if err := checkSpaceForSnapshot(ctx, cluster, temporary); err != nil {
+		return tempDirError(err)
 	}
 
 	logs := newTextLog(t, slog.LevelWarn)
 	defer logs.Close()
+	r := backup.Repository{Bucket: temporary}
 	options := backup.Options{Name: "export", Rate: snapshotRate, IsPartial: c.Partial, Logger: logs.Logger}
 	m, err := r.Create(ctx, source, options)
-	if err != nil {
-		return backupError(err)
+	switch {
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		return tempDirError(err)
+	case errors.Is(err, backup.ErrRejected):
+		return usageErrorf("%w; without a snapshot, the export may still work: %s", err, listAdvice)
+	case err != nil:
+		return w.abort(err)
 	}
-	return c.exportBackup(ctx, r, m, w)
+
+	if err := c.exportBackup(ctx, r, m, w); err != nil {
+		return w.abort(err)
+	}
+	return nil
+}
+
+// checkSpaceForSnapshot fails if the cluster's keys and values exceed the free space. If the caller may not view
+// their size, the copy itself detects a full disk.
+func checkSpaceForSnapshot(ctx context.Context, cluster *admin.Client, temporary *bucket.Temporary) error {
+	free, err := temporary.FreeSpace()
+	if err != nil {
+		return err
+	}
+	if size, err := cluster.DataBytes(ctx); err == nil && size > free {
+		return fmt.Errorf("the keys have %v, but only %v is free", byteSize(size), byteSize(free))
+	}
+	return nil
+}
+
+func tempDirError(err error) error {
+	return usageErrorf("a consistent export needs a temporary copy of all keys in %s: %w; "+
+		"set TMPDIR to a directory with more space, or %s", os.TempDir(), err, listAdvice)
 }
 
 // exportBackup prints the keys of a backup that have the prefix.
@@ -127,7 +180,7 @@ func (c *exportCommand) exportBackup(
 	if err := partialError(m); err != nil {
 		return err
 	}
-	return w.finish()
+	return c.finish(w)
 }
 
 // exportWriter writes the lines of an export, and counts its keys.

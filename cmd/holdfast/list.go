@@ -88,6 +88,10 @@ func (c *listCommand) print(ctx context.Context, kv *client.Client, out *bufio.W
 			break
 		}
 	}
+
+	if printed == 0 && c.After == "" {
+		return unmatchedPrefixError(c.Prefix)
+	}
 	return nil
 }
 

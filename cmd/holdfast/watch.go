@@ -48,6 +48,10 @@ func (c *watchCommand) Run(ctx context.Context, t *terminal, configured *client.
 	}
 	defer kv.Close()
 
+	if looksLikePattern(c.Prefix) && !listsAnyKey(ctx, kv, c.Prefix) {
+		fmt.Fprintf(t.err, "Warning: %s.\n", literalPrefixAdvice(c.Prefix)) // such a key may still be written
+	}
+
 	notices := &lagNotices{out: t.err}
 	defer notices.stop()
 
@@ -67,6 +71,14 @@ func (c *watchCommand) Run(ctx context.Context, t *terminal, configured *client.
 		}
 	}
 	return out.Flush()
+}
+
+// listsAnyKey reports whether a list of the prefix succeeds, and is not empty.
+func listsAnyKey(ctx context.Context, kv *client.Client, prefix string) bool {
+	for _, err := range kv.List(ctx, prefix, client.PageSize(1)) {
+		return err == nil
+	}
+	return false
 }
 
 // maxUnconfirmed is how long a watch may go without a confirmation before the user is told. One is due every 10 s.

@@ -168,6 +168,19 @@ func TestInvalidWatchIsRejected(t *testing.T) {
 }
 
 // Others choose the keys. A key must not look like several lines, or send escape sequences to the terminal.
+func TestWatchSaysThatPrefixIsLiteral(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for items, wantWarning := range map[string]bool{``: true, `{"key":"a/*"}`: false} {
+			server := newFakeNode(t, map[string]string{"GET /v1/kv": `{"items":[` + items + `]}`}, http.StatusOK)
+			_, _, errOut := execute(t, "", "watch", "--prefix", "a/*", "--server", server)
+			if got := strings.Contains(errOut, "Warning: prefixes are literal"); got != wantWarning {
+				t.Errorf("with the keys [%s]: got %q, want a warning: %v", items, errOut, wantWarning)
+			}
+		}
+	})
+}
+
 func TestKeysWithControlCharactersAreQuoted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

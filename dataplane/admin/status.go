@@ -26,6 +26,20 @@ func (c *Client) Status(ctx context.Context) (*Status, error) {
 	return query[Status](ctx, c, c.Servers(), "/v1/status?fresh=true")
 }
 
+// DataBytes returns the size of all keys and values. It leaves out the partitions whose replicas do not respond.
+func (c *Client) DataBytes(ctx context.Context) (total int64, _ error) {
+	load, err := query[status.Load](ctx, c, c.Servers(), "/v1/load")
+	if err != nil {
+		return 0, err
+	}
+	for _, bytes := range load.Bytes {
+		if bytes != nil {
+			total += *bytes
+		}
+	}
+	return total, nil
+}
+
 // Cluster returns the cluster's identity, settings and coordinators, as the first responding server sees them.
 func (c *Client) Cluster(ctx context.Context) (*mapjson.Cluster, error) {
 	return queryMap(ctx, c, c.maps.Cluster, "/v1/cluster")

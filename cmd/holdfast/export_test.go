@@ -1,0 +1,30 @@
+package main
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+)
+
+func TestExportChecksSpaceFirst(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server := newFakeNode(t, map[string]string{
+			"GET /v1/nodes":       `{"nodes":[{"id":"n4"}]}`,
+			"GET /v1/cluster":     `{}`,
+			"GET /v1/rbac-policy": `{}`,
+			"GET /v1/load":        `{"bytes":[null,1152921504606846976]}`,
+		}, http.StatusOK)
+
+		code, out, errOut := execute(t, "", "export", "--server", server)
+		if code != exitUsage || out != "" {
+			t.Errorf("got exit code %d and the output %q, want %d and none", code, out, exitUsage)
+		}
+		for _, want := range []string{"the keys have 1048576 TiB", "set TMPDIR", "--snapshot=false"} {
+			if !strings.Contains(errOut, want) {
+				t.Errorf("got %q, want %q in it", errOut, want)
+			}
+		}
+	})
+}
