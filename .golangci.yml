@@ -153,6 +153,7 @@ linters:
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/transport/memnet
             - github.com/holdfast-io/holdfast/transport/resolver$
+            - github.com/holdfast-io/holdfast/transport/shellword$
             - github.com/holdfast-io/holdfast/transport/textfile$
             - github.com/holdfast-io/holdfast/transport/wait$
         api: # HTTP and Redis

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access/ca"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 type certCommand struct {
@@ -243,7 +244,8 @@ func (c *certRevokeCommand) Run(ctx context.Context, t *terminal, cluster *admin
 	default:
 		text = fmt.Sprintf("The certificate %s is revoked.", c.Subject)
 	}
-	return c.printPolicyChange(t, result, fmt.Sprintf("%s To undo this: holdfast cert unrevoke %s", text, c.Subject))
+	undo := "holdfast cert unrevoke " + shellword.Quote(fmt.Sprint(c.Subject))
+	return c.printPolicyChange(t, result, text+" To undo this: "+undo)
 }
 
 type certUnrevokeCommand struct {

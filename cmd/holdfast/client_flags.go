@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 // pollInterval is the pause between two requests of a command that waits.
@@ -69,5 +70,5 @@ func withRetryHint(err error, operationID string) error {
 		return err
 	}
 	return fmt.Errorf("%w. To get the result, retry the command with --operation-id %s; it is applied only once",
-		err, operationID)
+		err, shellword.Quote(operationID))
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"archive/zip"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -33,6 +34,9 @@ func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 					memnet.Hang(w, r)
 				case r.URL.Path == "/v1/status":
 					views.Add(1)
+					fmt.Fprint(w, "{}")
+				case r.URL.Path == "/v1/events":
+					fmt.Fprint(w, "{}")
 				case r.URL.Path == "/v1/nodes":
 					fmt.Fprintf(w, `{"nodes":[%s]}`, strings.Join(nodes, ","))
 				}
@@ -73,6 +77,29 @@ func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 		_, out, errOut = execute(t, "", "debug", "-", "--server", addrs[99])
 		if _, err := zip.NewReader(strings.NewReader(out), int64(len(out))); err != nil {
 			t.Errorf("the archive on standard output: %v %s", err, errOut)
+		}
+	})
+}
+
+func TestDebugArchiveHasNoKeys(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server := newFakeNode(t, map[string]string{
+			"GET /v1/cluster": `{}`,
+			"GET /v1/events":  `{"events":[{"text":"kept","prefix":"secret"},{"prefix_base64":"secretAA"}]}`,
+			"GET /v1/status":  `{"findings":[{"code":"large-collections","title":"kept","detail":"The key secret"}]}`,
+		}, http.StatusOK)
+		_, out, errOut := execute(t, "", "debug", "-", "--server", server)
+		archive, err := zip.NewReader(strings.NewReader(out), int64(len(out)))
+		if err != nil {
+			t.Fatal(err, errOut)
+		}
+
+		for _, name := range []string{"node-n4/events.json", "node-n4/status.json"} {
+			text, err := fs.ReadFile(archive, name)
+			if err != nil || strings.Contains(string(text), "secret") || !strings.Contains(string(text), "kept") {
+				t.Errorf("%s: got %s, %v; want everything but the keys", name, text, err)
+			}
 		}
 	})
 }

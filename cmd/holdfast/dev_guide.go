@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/cmd/internal/devcluster"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 // devGuide holds the details for the instructions that "holdfast dev" prints at startup.
@@ -72,15 +73,17 @@ func (g devGuide) printExamples(w io.Writer) {
 	curl := "curl"
 	redisCLI := "redis-cli"
 	if g.usesTLS() {
-		fmt.Fprintf(w, "  c=%s\n", g.clientDir)
-		tlsFlags := fmt.Sprintf(" --cacert $c/%s --cert $c/%s --key $c/%s",
+		fmt.Fprintf(w, "  c=%s\n", shellword.Quote(g.clientDir))
+		tlsFlags := fmt.Sprintf(` --cacert "$c/%s" --cert "$c/%s" --key "$c/%s"`,
 			certs.CAFile, certs.ClientFile, certs.ClientKeyFile)
 		curl += tlsFlags
 		redisCLI += " --tls" + tlsFlags
 	}
 
 	scheme, _ := g.schemes()
-	nodeURL := func(i int) string { return scheme + "://" + g.layout.Nodes[i%len(g.layout.Nodes)].HTTP }
+	nodeURL := func(i int) string {
+		return shellword.Quote(scheme + "://" + g.layout.Nodes[i%len(g.layout.Nodes)].HTTP)
+	}
 	fmt.Fprintf(w, "  %s -X PUT -d 'hello' %s/v1/kv/greeting\n", curl, nodeURL(0))
 	fmt.Fprintf(w, "  %s -i -H 'Holdfast-Explain: 1' %s/v1/kv/greeting\n", curl, nodeURL(1))
 	fmt.Fprintf(w, "  %s %s/v1/locate/greeting\n", curl, nodeURL(2))
@@ -95,7 +98,7 @@ func (g devGuide) printExamples(w io.Writer) {
 func (g devGuide) printEnvironment(w io.Writer) {
 	if g.usesTLS() {
 		fmt.Fprint(w, "\nFor holdfast commands in another terminal:\n\n")
-		fmt.Fprintf(w, "  export HOLDFAST_CERTS_DIR=%s\n\n", g.clientDir)
+		fmt.Fprintf(w, "  export HOLDFAST_CERTS_DIR=%s\n\n", shellword.Quote(g.clientDir))
 		fmt.Fprintln(w, "holdfast token create --role admin creates a token for other clients.")
 	}
 	if g.issuerKeyFile != "" {
@@ -104,9 +107,10 @@ func (g devGuide) printEnvironment(w io.Writer) {
 	if len(g.otherClusters) > 0 {
 		fmt.Fprintf(w, "\nYou have also installed %s. To direct holdfast commands to this cluster instead:\n\n",
 			strings.Join(g.otherClusters, ", "))
-		fmt.Fprintf(w, "  export HOLDFAST_SERVER=%s\n", g.layout.Nodes[0].HTTP)
+		fmt.Fprintf(w, "  export HOLDFAST_SERVER=%s\n", shellword.Quote(g.layout.Nodes[0].HTTP))
 	} else if server := g.layout.Nodes[0].HTTP; server != defaultServer {
-		fmt.Fprintf(w, "\nTo direct holdfast commands to this cluster:\n\n  export HOLDFAST_SERVER=%s\n", server)
+		fmt.Fprintf(w, "\nTo direct holdfast commands to this cluster:\n\n  export HOLDFAST_SERVER=%s\n",
+			shellword.Quote(server))
 	}
 }
 
@@ -127,7 +131,7 @@ func (g devGuide) printExposure(w io.Writer) {
 func (g devGuide) printSignIn(w io.Writer, nodeURL string) {
 	fmt.Fprintf(w, "\nSigned tokens have the role %s, which gives each subject the keys under %s:\n\n",
 		devcluster.IssuerRole, devcluster.IssuerPrefix)
-	fmt.Fprintf(w, "  t=$(holdfast token sign ada --key %s)\n", g.issuerKeyFile)
-	fmt.Fprintf(w, "  curl -g --cacert $c/%s --oauth2-bearer $t -X PUT -d 'hello' '%s/v1/kv/users/{ada}/note'\n",
+	fmt.Fprintf(w, "  t=$(holdfast token sign ada --key %s)\n", shellword.Quote(g.issuerKeyFile))
+	fmt.Fprintf(w, "  curl -g --cacert \"$c/%s\" --oauth2-bearer $t -X PUT -d 'hello' '%s/v1/kv/users/{ada}/note'\n",
 		certs.CAFile, nodeURL)
 }

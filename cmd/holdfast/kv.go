@@ -94,7 +94,7 @@ type getCommand struct {
 	Stale bool   `env:"-" help:"Read from any replica, even if its value may be stale."`
 }
 
-// Run prints the value, byte for byte.
+// Run prints the value byte for byte, unless it could control the terminal.
 func (c *getCommand) Run(ctx context.Context, t *terminal, kv *client.Client) error {
 	options := c.explainOptions()
 	if c.Stale {
@@ -111,9 +111,12 @@ func (c *getCommand) Run(ctx context.Context, t *terminal, kv *client.Client) er
 	if c.Verbose {
 		fmt.Fprintln(t.err, explainRead(v.Info))
 	}
-	if c.JSON {
+	switch {
+	case c.JSON:
 		err = printJSON(t.out, newGetResult(c.Key, v))
-	} else {
+	case isTerminal(t.out):
+		_, err = fmt.Fprint(t.out, safeDocument(string(v.Data)))
+	default:
 		_, err = t.out.Write(v.Data)
 	}
 	if err != nil {

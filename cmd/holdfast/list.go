@@ -16,7 +16,7 @@ type listCommand struct {
 	Delimiter string `env:"-" empty:"" placeholder:"TEXT" computed:"none" limit:"64 bytes" help:"Collapse keys that are identical up to this delimiter into one line. With /, this lists keys like a directory."`
 	After     string `env:"-" empty:"" placeholder:"KEY" computed:"the first key" help:"Start after this key."`
 	Limit     int    `env:"-" placeholder:"N" default:"0" help:"Maximum number of lines, or 0 for no limit."`
-	Values    bool   `env:"-" help:"Print the values too, after a tab."`
+	Values    bool   `env:"-" help:"Print the values too, after a tab. A value with control characters is quoted."`
 }
 
 // maxListPageSize limits the keys per request when --limit is large.
@@ -102,7 +102,7 @@ func (c *listCommand) printItem(out *bufio.Writer, item *client.Item) error {
 
 	line := safeText(item.Key)
 	if c.Values && !item.IsPrefix {
-		line += "\t" + string(item.Value)
+		line += "\t" + safeText(string(item.Value))
 	}
 	_, err := fmt.Fprintln(out, line)
 	return err

@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/partition/database"
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 // printPolicyChange prints the result of a change to the RBAC policy, preceded by its warnings.
@@ -205,7 +206,7 @@ func droppedFromRole(old, next access.Role) (flags []string) {
 			}
 		}
 		if grant.Verbs != 0 {
-			flags = append(flags, "--grant "+grantText(grant))
+			flags = append(flags, "--grant "+shellword.Quote(fmt.Sprintf("%v:%s", grant.Verbs, grant.Prefix)))
 		}
 	}
 

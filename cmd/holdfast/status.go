@@ -44,7 +44,7 @@ func printStatus(w io.Writer, s *status.Status) {
 	clusterExists := c.ID != ""
 	if clusterExists {
 		fmt.Fprintf(w, "Cluster %s, application %s, cluster version %d, map version %d\n\n",
-			c.ID, c.Application, c.ClusterVersion, c.MapVersion)
+			c.ID, safeText(c.Application), c.ClusterVersion, c.MapVersion)
 	}
 
 	fmt.Fprintf(w, "Coordinators  %s\n", coordinatorStates(c))
@@ -123,10 +123,10 @@ func nodeState(n *status.Node) string {
 		text += ", " + n.Membership.String() + ","
 	}
 	if n.Zone != "" {
-		text += " in zone " + n.Zone
+		text += " in zone " + quoteWord(n.Zone)
 	}
 
-	text = fmt.Sprintf("%s at %s: primary of %s, %s in sync", text, nodeAddress(&n.Node),
+	text = fmt.Sprintf("%s at %s: primary of %s, %s in sync", text, safeText(nodeAddress(&n.Node)),
 		plural(n.Primaries, "partition", "partitions"), plural(n.Replicas, "replica", "replicas"))
 	if len(n.Metadata) > 0 {
 		text += "; " + pairList(n.Metadata)

@@ -125,14 +125,14 @@ type table [][]any
 
 func (t *table) add(cells ...any) { *t = append(*t, cells) }
 
-// print aligns the columns, and prints "-" for an empty cell.
+// print aligns the columns, quotes unsafe cells, and prints "-" for an empty cell.
 func (t table) print(w io.Writer) error {
 	const columnGap = 2
 	aligned := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	for _, row := range t {
 		cells := make([]string, len(row))
 		for i, cell := range row {
-			cells[i] = cmp.Or(fmt.Sprint(cell), "-")
+			cells[i] = cmp.Or(safeText(fmt.Sprint(cell)), "-")
 		}
 		fmt.Fprintln(aligned, strings.Join(cells, "\t"))
 	}

@@ -64,13 +64,26 @@ func quoteWord(text string) string {
 	return text
 }
 
-// safeText quotes a key or other untrusted text if it contains control characters. Whoever chose the text
-// could otherwise forge additional lines of output, or send escape sequences to the terminal.
+// safeText quotes a key or other untrusted text if it is not UTF-8 or contains control characters. Whoever chose the
+// text could otherwise forge additional lines of output, or send escape sequences to the terminal.
 func safeText(text string) string {
-	if strings.ContainsFunc(text, unicode.IsControl) {
+	if !isSafeText(text) {
 		return strconv.Quote(text)
 	}
 	return text
+}
+
+func isSafeText(text string) bool {
+	changesLayout := func(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Zl, unicode.Zp, unicode.Bidi_Control) }
+	return utf8.ValidString(text) && !strings.ContainsFunc(text, changesLayout)
+}
+
+// safeDocument is like safeText, for text that is printed alone and may therefore have lines and tabs.
+func safeDocument(text string) string {
+	if isSafeText(strings.NewReplacer("\r\n", " ", "\n", " ", "\t", " ").Replace(text)) {
+		return text
+	}
+	return strconv.Quote(text) + "\n"
 }
 
 // maxListedPartitions is how many partitions a sentence lists.

@@ -4,8 +4,10 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 )
 
@@ -43,5 +45,47 @@ func TestListsOfNodesAreInNaturalOrder(t *testing.T) {
 		if before, _, found := strings.Cut(out, "n10"); !found || !strings.Contains(before, "n2") {
 			t.Errorf("%s: got %s%s, want n2 before n10", command, out, errOut)
 		}
+	}
+}
+
+func TestOnlyUnsafeTextIsQuoted(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct{ text, line, document string }{
+		{"é \U0001f469\u200d\U0001f4bb", "é \U0001f469\u200d\U0001f4bb", "é \U0001f469\u200d\U0001f4bb"},
+		{"a\r\n\tb\n", `"a\r\n\tb\n"`, "a\r\n\tb\n"},
+		{"a\rb", `"a\rb"`, `"a\rb"` + "\n"},
+		{"\x9b2J", `"\x9b2J"`, `"\x9b2J"` + "\n"},
+		{"\xc2\n\x9b", `"\xc2\n\x9b"`, `"\xc2\n\x9b"` + "\n"},
+		{"a\u202eb", `"a\u202eb"`, `"a\u202eb"` + "\n"},
+	} {
+		if got := safeText(test.text); got != test.line {
+			t.Errorf("safeText(%q): got %q, want %q", test.text, got, test.line)
+		}
+		if got := safeDocument(test.text); got != test.document {
+			t.Errorf("safeDocument(%q): got %q, want %q", test.text, got, test.document)
+		}
+	}
+}
+
+func TestZonesAndMachinesAreQuoted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const nodes = `{"nodes":[{"id":"n1","zone":"a\u001b[2J","machine":"m\r"}]}`
+		server := newFakeNode(t, map[string]string{"GET /v1/nodes": nodes, "GET /v1/status": nodes, "GET /v1/partitions": `{}`}, http.StatusOK)
+		for _, command := range []string{"nodes", "status"} {
+			_, out, errOut := execute(t, "", command, "--server", server)
+			if !strings.Contains(out, `"a\x1b[2J"`) || strings.ContainsAny(out, "\x1b\r") {
+				t.Errorf("%s: got %q and %q, want a quoted zone and no control character", command, out, errOut)
+			}
+		}
+	})
+}
+
+func TestDroppedGrantCanBePasted(t *testing.T) {
+	t.Parallel()
+	old := access.Role{Name: "web", Grants: []access.Grant{{Prefix: "users/$sub/", Verbs: access.Read}}}
+	got := strings.Join(droppedFromRole(old, access.Role{Name: "web"}), " ")
+	if want := `--grant 'read:users/$sub/'`; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }

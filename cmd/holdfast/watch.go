@@ -21,7 +21,7 @@ type watchCommand struct {
 	serverFlags
 	Prefix  string  `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"Show only changes of keys with this prefix."`
 	Key     *string `env:"-" placeholder:"KEY" computed:"none" help:"Show changes of this key, instead of a prefix."`
-	Values  bool    `env:"-" help:"Print the values too, after a tab."`
+	Values  bool    `env:"-" help:"Print the values too, after a tab. A value with control characters is quoted."`
 	Initial bool    `env:"-" help:"List the existing keys before showing changes."`
 }
 
@@ -179,7 +179,7 @@ func (c *watchCommand) printText(t *terminal, out *bufio.Writer, e *client.Event
 
 	line := fmt.Sprintf("%-7s %s", change, safeText(e.Key))
 	if c.Values && e.Value != nil {
-		line += "\t" + string(e.Value)
+		line += "\t" + safeText(string(e.Value))
 	}
 	_, err := fmt.Fprintln(out, line)
 	return err

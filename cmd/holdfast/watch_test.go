@@ -116,8 +116,8 @@ func TestWatchContinuesAtAnotherNode(t *testing.T) {
 		second := newWatchedNode(t, laterEvents, "")
 		first := newWatchedNode(t, firstEvents)
 		first.others = []string{first.address(), second.address()}
-		out, notes := watch(t, "delete  \xff\n", "--prefix", "a/", "--initial", "--values", "--server", first.URL)
-		if want := "item    a\t1\nitem    b\t2\nput     a\t3\ntouch   a\nexpire  a\ndelete  \xff\n"; out != want {
+		out, notes := watch(t, `delete  "\xff"`, "--prefix", "a/", "--initial", "--values", "--server", first.URL)
+		if want := "item    a\t1\nitem    b\t2\nput     a\t3\ntouch   a\nexpire  a\ndelete  \"\\xff\"\n"; out != want {
 			t.Errorf("got %q, want %q", out, want)
 		}
 		if !strings.Contains(notes, "Watching") || strings.Contains(notes, "missing") {
@@ -167,7 +167,6 @@ func TestInvalidWatchIsRejected(t *testing.T) {
 	})
 }
 
-// Others choose the keys. A key must not look like several lines, or send escape sequences to the terminal.
 func TestWatchSaysThatPrefixIsLiteral(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -181,6 +180,7 @@ func TestWatchSaysThatPrefixIsLiteral(t *testing.T) {
 	})
 }
 
+// Others choose the keys. A key must not look like several lines, or send escape sequences to the terminal.
 func TestKeysWithControlCharactersAreQuoted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -189,6 +189,25 @@ func TestKeysWithControlCharactersAreQuoted(t *testing.T) {
 `, "")
 		if out, _ := watch(t, "2J", "--prefix", "a/", "--server", n.URL); out != `put     "x\ndelete  a\x1b[2J"`+"\n" {
 			t.Errorf("got %q, want one line with a quoted key", out)
+		}
+	})
+}
+
+func TestValuesCannotForgeLines(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const item = `"key_base64":"/w==","value":"x\ndelete  a\u001b[2J"`
+		const want = `"\xff"` + "\t" + `"x\ndelete  a\x1b[2J"` + "\n"
+		n := newWatchedNode(t, `{"events":[{"type":"synced"}],"cursor":"c1"}
+{"events":[{"type":"put",`+item+`,"partition":1,"sequence":3}],"cursor":"c2"}
+`, "")
+		if out, _ := watch(t, "2J", "--prefix", "a/", "--values", "--server", n.URL); out != "put     "+want {
+			t.Errorf("watch: got %q, want %q", out, want)
+		}
+
+		server := newFakeNode(t, map[string]string{"GET /v1/kv": `{"items":[{` + item + `}]}`}, http.StatusOK)
+		if _, out, _ := execute(t, "", "list", "--values", "--server", server); out != want {
+			t.Errorf("list: got %q, want %q", out, want)
 		}
 	})
 }

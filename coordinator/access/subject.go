@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 // subjectPrefix begins the name of a signed token's subject, as in "subject/web/ada".
@@ -115,11 +117,12 @@ func (p *Policy) checkSubjectsStayRevoked(next *Issuer) error {
 		if exists {
 			return fmt.Errorf("%w: the revocation of %s would not apply to the new role; "+
 				"first run holdfast cert revoke %s, and do the same for the other revoked subjects of role %s",
-				ErrInvalid, r.Subject, renamed, role)
+				ErrInvalid, r.Subject, shellword.Quote(renamed), role)
 		}
 		return fmt.Errorf("%w: %s is revoked, but role %s has no issuer, and this one may have had it before; "+
 			"keep that role, or first run holdfast cert revoke %s; unrevoke the old name only if its tokens have expired; "+
-			"holdfast cert revoked lists the other subjects of that role", ErrInvalid, r.Subject, role, renamed)
+			"holdfast cert revoked lists the other subjects of that role",
+			ErrInvalid, r.Subject, role, shellword.Quote(renamed))
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 // handshake implements transport.Options.Handshake. It encodes how this process introduces itself to a coordinator.
@@ -83,7 +84,8 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 func errOtherApplication(own, theirs string) error {
 	err := fmt.Errorf("this process is for application %q, the cluster serves %q", own, theirs)
 	if theirs == DefaultApplication {
-		return fmt.Errorf("%w, which is meant for data nodes; start separate coordinators with --application %s", err, own)
+		return fmt.Errorf("%w, which is meant for data nodes; start separate coordinators with --application %s",
+			err, shellword.Quote(own))
 	}
 	return err
 }

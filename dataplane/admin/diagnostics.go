@@ -2,11 +2,14 @@ package admin
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -17,6 +20,9 @@ type Diagnostic struct {
 
 	path     string
 	duration time.Duration // how long the server records before it responds
+
+	// removeKeys removes the keys that a server reveals to callers who may list them. It is nil for other files.
+	removeKeys func(content []byte) ([]byte, error)
 }
 
 // ClusterDiagnostic returns the file that lists the coordinators, in the format of mapjson.Cluster.
@@ -40,9 +46,30 @@ func ProcessDiagnostics() []Diagnostic {
 func ViewDiagnostics() []Diagnostic {
 	return []Diagnostic{
 		{Name: "partitions.json", path: "/v1/partitions"},
-		{Name: "events.json", path: "/v1/events"},
-		{Name: "status.json", path: "/v1/status"},
+		{Name: "events.json", path: "/v1/events", removeKeys: removePrefixes},
+		{Name: "status.json", path: "/v1/status", removeKeys: removeCollectionNames},
 	}
+}
+
+func removePrefixes(content []byte) ([]byte, error) {
+	var events mapjson.Events
+	if err := json.Unmarshal(content, &events); err != nil {
+		return nil, err
+	}
+	return json.Marshal(events.HidePrefixes(func(string) bool { return false }))
+}
+
+func removeCollectionNames(content []byte) ([]byte, error) {
+	var s Status
+	if err := json.Unmarshal(content, &s); err != nil {
+		return nil, err
+	}
+	for i := range s.Findings {
+		if f := &s.Findings[i]; f.Code == status.LargeCollectionsCode {
+			f.Detail = "The names of the keys are left out."
+		}
+	}
+	return json.Marshal(&s)
 }
 
 // CoordinatorDiagnostics returns the files that only coordinators provide.
@@ -71,6 +98,10 @@ func (s *Server) Download(ctx context.Context, file Diagnostic) ([]byte, Sender,
 	for {
 		var content []byte
 		sender, err := s.requestWithoutTimeout(ctx, http.MethodGet, file.path, &content)
+		if err == nil && file.removeKeys != nil {
+			content, err = file.removeKeys(content)
+			return content, sender, err
+		}
 
 		// Servers that share a process, as in "holdfast dev", must take turns recording their profiles.
 		response, ok := errors.AsType[*ResponseError](err)

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 // memberTimeout limits each wait for other coordinators, whether for one that has just started or for those that must
@@ -154,7 +155,7 @@ func (c *Commands) addCoordinator(
 	if isMember && !mayResume {
 		return progress, rejectf("it is a member already, at %s. "+
 			"If its data directory is lost, run holdfast coordinators replace %s %s",
-			member.DialAddr(), member.ID, addr)
+			member.DialAddr(), member.ID, shellword.Quote(addr))
 	}
 	if !isMember {
 		newcomer, err := c.checkAddition(ctx, members, string(op.node), addr)
@@ -208,7 +209,7 @@ func (c *Commands) replaceCoordinator(
 		return progress, markPartlyApplied(err)
 	case member.Addr != addr:
 		return progress, rejectf("it is running there with its original data directory: "+
-			"run holdfast coordinators move %s %s", member.ID, addr)
+			"run holdfast coordinators move %s %s", member.ID, shellword.Quote(addr))
 	case !member.Joining && !progress.Unfinished:
 		return c.applyOperation(ctx, op, state.AdminCommand{}) // the directory already votes, so only record success
 	default:
@@ -246,7 +247,7 @@ func (c *Commands) checkAddition(
 	for _, m := range members {
 		if m.FlagAddr != "" { // the new member would learn only m's old address
 			return none, rejectf("only --initial-cluster has the address of %s: "+
-				"first run holdfast coordinators move %[1]s %s", m.ID, m.FlagAddr)
+				"first run holdfast coordinators move %[1]s %s", m.ID, shellword.Quote(m.FlagAddr))
 		}
 	}
 
@@ -326,7 +327,8 @@ func (c *Commands) moveCoordinator(
 		return progress, err
 	case running.Store != member.Store:
 		return progress, rejectf("it is running there with another data directory: "+
-			"move its original one there, or run holdfast coordinators replace %s %s", member.ID, addr)
+			"move its original one there, or run holdfast coordinators replace %s %s",
+			member.ID, shellword.Quote(addr))
 	case c.voters.RunsElsewhere(running):
 		return progress, rejectf("another process runs with a copy of its data directory at %s: stop one of them",
 			member.DialAddr())

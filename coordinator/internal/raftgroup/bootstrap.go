@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 // permitFile is an empty file that permits a data directory to bootstrap a group. Unlike a flag, it is lost
@@ -113,5 +114,5 @@ func (d *directory) errNoPermit() error {
 	return fmt.Errorf("coordinator %[1]s has an empty data directory, and waits for an operator. "+
 		"If its cluster has other coordinators, put the directory back, or run %[2]s, with --server at one of them. "+
 		"Only %[3]s, run once on the machine of %[1]s: holdfast coordinators bootstrap --data-dir %[4]s",
-		id, replaceCommand(id, d.config.AdvertisePeerAddr), purpose, d.config.DataDir)
+		id, replaceCommand(id, d.config.AdvertisePeerAddr), purpose, shellword.Quote(d.config.DataDir))
 }

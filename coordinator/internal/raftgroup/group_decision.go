@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 // ErrDataDirEmptied means that a coordinator was a member of the group and now has an empty data
@@ -26,7 +27,7 @@ func errEmptied(id, addr string) error {
 
 // replaceCommand returns the command that lets a coordinator with an empty data directory replace its lost one.
 func replaceCommand(id, addr string) string {
-	return "holdfast coordinators replace " + id + " " + addr
+	return "holdfast coordinators replace " + id + " " + shellword.Quote(addr)
 }
 
 // replaceSteps describes how an operator replaces an unusable data directory.
@@ -36,7 +37,7 @@ func (c *Config) replaceSteps() string {
 
 // AddCoordinatorCommand returns the command that adds a coordinator to the group.
 func AddCoordinatorCommand(id, addr string) string {
-	return "holdfast coordinators add " + id + " " + addr
+	return "holdfast coordinators add " + id + " " + shellword.Quote(addr)
 }
 
 // groupDecision is what a coordinator without Raft state does next.

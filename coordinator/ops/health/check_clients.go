@@ -372,7 +372,6 @@ func checkUnsupportedCommands(v *view) findings {
 }
 
 const (
-	largeCollectionsCode = "large-collections"
 	// nearlyFullCollectionBytes is 90 % of the size limit of a collection.
 	nearlyFullCollectionBytes = (1 << 20) * 9 / 10
 )
@@ -409,7 +408,7 @@ func checkLargeCollections(largest status.LargeCollections) findings {
 
 	listNone := func(string) bool { return false } // withKeys adds the names for each caller
 	return findings{{
-		Code:     largeCollectionsCode,
+		Code:     status.LargeCollectionsCode,
 		Severity: severity,
 		Runbook:  "A collection is nearly full",
 		Title:    title,
@@ -436,7 +435,7 @@ func (d *diagnosis) withKeys(mayList func(key string) bool) *status.Status {
 	named := d.Status
 	named.Findings = slices.Clone(d.Findings)
 	for i := range named.Findings {
-		if f := &named.Findings[i]; f.Code == largeCollectionsCode {
+		if f := &named.Findings[i]; f.Code == status.LargeCollectionsCode {
 			f.Detail = describeCollections(d.largeCollections, mayList)
 		}
 	}

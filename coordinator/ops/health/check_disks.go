@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 const freeSpaceAdvice = "Free disk space, delete keys, or add a node."
@@ -33,7 +34,7 @@ func checkFullDisks(v *view) findings {
 		}),
 		ToDo: fmt.Sprintf("%s `holdfast quarantine empty --server %[2]s` deletes the files of corrupt "+
 			"replicas, and `holdfast compact --server %[2]s` regains the space of deleted values.",
-			freeSpaceAdvice, v.byID[full[0]].HTTPAddr),
+			freeSpaceAdvice, shellword.Quote(v.byID[full[0]].HTTPAddr)),
 		Wait: "Reads and deletes continue, and so do writes while enough other replicas have room. " +
 			"A node returns by itself when it has free space.",
 	}

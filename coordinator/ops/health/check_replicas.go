@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 // checkOtherPartitions reports the under-replicated partitions that no finding about a node explains.
@@ -230,7 +231,7 @@ func checkRecentCorruption(v *view) findings {
 		return fmt.Sprintf("%s found it %s, in %s.", e.Subject, v.ago(e.Time), list(e.Partitions))
 	})
 	f.ToDo = fmt.Sprintf(hardwareAdvice+" To see the damaged files: `holdfast quarantine list --server %s`.",
-		v.listWithHosts(f.Nodes), v.byID[f.Nodes[0]].HTTPAddr)
+		v.listWithHosts(f.Nodes), shellword.Quote(v.byID[f.Nodes[0]].HTTPAddr))
 	f.Wait = "The damaged replicas have been removed, unless a recovery with `--allow-data-loss` has accepted " +
 		"them. A last copy stays in the quarantine for `holdfast recover salvage`. This note ends after an hour."
 	return findings{f}

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 type serverCertificate struct {
@@ -81,7 +82,7 @@ func checkCertificates(v *view) (found findings) {
 			"For a server without a bundle, "+
 			"run `holdfast cert create-%s %s %s --certs-dir %[2]s --ca-key ca/ca.key --overwrite`, "+
 			"and copy the files into its `--certs-dir`. "+
-			"A server reads them within 10 s, without a restart.", first.role, first.id, host)
+			"A server reads them within 10 s, without a restart.", first.role, first.id, shellword.Quote(host))
 		f.Risk = "When a certificate expires, its server loses all connections."
 
 		for _, c := range expiring {

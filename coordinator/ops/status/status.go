@@ -71,6 +71,9 @@ type Finding struct {
 // MachineRisk is the code of the finding that the loss of one machine would stop writes or elections.
 const MachineRisk = "machine-risk"
 
+// LargeCollectionsCode is the code of the only finding whose detail can name keys.
+const LargeCollectionsCode = "large-collections"
+
 // Served counts what the cluster still serves.
 type Served struct {
 	Partitions     int `json:"partitions"`
