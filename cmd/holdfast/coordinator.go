@@ -47,7 +47,11 @@ type failureFlags struct {
 
 // Run runs the coordinator until ctx is done or it fails.
 func (c *coordinatorCommand) Run(ctx context.Context, t *terminal) error {
-	err := errors.Join(c.validateAddresses(c.HTTPAddr, c.PeerAddr), checkAboveZero("replace-after", c.ReplaceAfter))
+	err := errors.Join(
+		c.validateAddresses(c.HTTPAddr, c.PeerAddr),
+		checkPlaceNames(c.DataDir, datadir.Coordinator, "" /* zone */, c.Machine),
+		checkAboveZero("replace-after", c.ReplaceAfter),
+	)
 	if err != nil {
 		return usageError(err)
 	}

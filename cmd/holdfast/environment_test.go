@@ -60,6 +60,50 @@ func TestNoFlagReadsKubernetesServiceVariables(t *testing.T) {
 	}
 }
 
+func TestServerChecksVariables(t *testing.T) {
+	for _, test := range []struct{ variable, want string }{
+		{"HOLDFAST_PARTITION=8", "rename it to HOLDFAST_PARTITIONS"},
+		{"HOLDFAST_PARTITOINS=8", "rename it to HOLDFAST_PARTITIONS"},
+		{"holdfast_min-in-sync=2", "rename it to HOLDFAST_MIN_IN_SYNC"},
+		{"HOLDFAST_CONFGI=a", "rename it to HOLDFAST_CONFIG"},
+		{"HOLDFAST_REPLICAS=5", "warning"},
+		{"HOLDFAST_UID=1000", "warning"},
+		{"HOLDFAST_HTTP_PORT=7070", "warning"},
+		{"HOLDFAST_PARTITION=", ""},
+		{"HOLDFAST_PARTITIONS=8", ""},
+		{"HOLDFAST_ZONE=a", ""},
+		{"HOLDFAST_CLUSTER=shop", ""},
+		{"HOLDFAST_TOKEN=t", ""},
+		{"HOLDFAST_FROM_PASSWORD=p", ""},
+		{"HOLDFAST_ENCRYPTION_KEY_FILE=k", ""},
+		{"HOLDFAST_PORT=tcp://10.0.0.1:7070", ""},
+		{"HOLDFAST_PEERS_PORT_7071_TCP_ADDR=10.0.0.1", ""},
+		{"HOLDFAST_SERVICE_HOST=10.0.0.1", ""},
+		{"HOLDFAST_SERVICE_PORT_HTTP=7070", ""},
+	} {
+		t.Run(test.variable, func(t *testing.T) {
+			name, value, _ := strings.Cut(test.variable, "=")
+			t.Setenv(name, value)
+
+			server := &terminal{args: strings.Fields("coordinator --id c1 --data-dir d --initial-cluster c1=a:1")}
+			_, err := parseCommand(&commandLine{}, server)
+			got := ""
+			if err != nil {
+				got = err.Error()
+			} else if slices.Contains(server.unknownVariables, name) {
+				got = "warning"
+			}
+			if !strings.Contains(got, test.want) || (got == "") != (test.want == "") {
+				t.Errorf("got %q, want %q", got, test.want)
+			}
+
+			if _, err := parseArgs(t, "get", "k"); err != nil {
+				t.Errorf("a client command fails: %v", err)
+			}
+		})
+	}
+}
+
 // kong gives every flag a variable unless its tag says env:"-". A variable that is exported for one purpose must not
 // change what another command does, as HOLDFAST_STALE once made every read stale.
 func TestNoFlagHasVariableByAccident(t *testing.T) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -99,6 +100,7 @@ func runClientCommand(
 
 	config := admin.Config{Transport: transport}
 	config.Servers, config.Timeout = command.endpoints()
+	chosen.hint = cmp.Or(missingPortHint(config.Servers), chosen.hint)
 	cluster, disconnect, err := command.credentials().connect(config, chosen.identity)
 	if err != nil {
 		return usageError(err)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // addressFlags describe how other processes reach a server. AllowedHosts prevents DNS rebinding, in which a web page
@@ -41,6 +42,7 @@ func (f addressFlags) validateAddresses(httpAddr, peerAddr string) error {
 	return errors.Join(
 		validateAddressPair("http-addr", httpAddr, "advertise-http-addr", f.AdvertiseHTTPAddr),
 		validateAddressPair("peer-addr", peerAddr, "advertise-peer-addr", f.AdvertisePeerAddr),
+		httpguard.ValidateHosts(f.AllowedHosts),
 		checkAboveZero("http-idle-timeout", f.HTTPIdleTimeout))
 }
 

@@ -14,6 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/logging"
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // checkAboveZero returns an error if a flag's value is zero or negative. The configuration
@@ -21,6 +23,21 @@ import (
 func checkAboveZero[T int | time.Duration](flag string, value T) error {
 	if value <= 0 {
 		return fmt.Errorf("--%s %v: want a value above 0", flag, value)
+	}
+	return nil
+}
+
+// checkPlaceNames rejects a zone or a machine with invisible characters, unless the server has run before. The cluster
+// may then know it by that name, and an upgrade must not keep it from starting.
+func checkPlaceNames(dir directory, kind datadir.Kind, zone, machine string) error {
+	if datadir.BelongsTo(string(dir), kind) {
+		return nil
+	}
+	if err := partition.CheckPlaceName(zone); err != nil {
+		return fmt.Errorf("--zone %w", err)
+	}
+	if err := partition.CheckPlaceName(machine); err != nil {
+		return fmt.Errorf("--machine %w", err)
 	}
 	return nil
 }
@@ -39,6 +56,9 @@ func (f logFlags) openLog(t *terminal, flagsOf func(*commandLine) logFlags) (log
 	logger := logging.New(t.err, f.LogLevel, f.LogFormat == "json")
 	for _, err := range t.ignoredFlags {
 		logger.Warn("flag value ignored; starting without it", "err", err)
+	}
+	for _, name := range t.unknownVariables {
+		logger.Warn("unknown environment variable; starting without it", "name", name)
 	}
 
 	stop := onHangup(func() {

@@ -21,7 +21,8 @@ type terminal struct {
 	out, err io.Writer
 	args     []string // the command line
 
-	ignoredFlags []error // flags without effect, which a server logs as warnings
+	ignoredFlags     []error  // flags without effect, which a server logs as warnings
+	unknownVariables []string // likewise, the names of variables that no command reads
 
 	// Only run sets these fields, which isolates in-process tests from the real user and machine.
 	configDir          string // the directory with the user's clusters

@@ -39,12 +39,12 @@ func Prepare(dir string, kind Kind) error {
 // checkOwner returns an error for the directory of another kind of server. A node would mistake such
 // a directory for an empty one, and its own disk would count as lost.
 func checkOwner(dir string, kind Kind) error {
-	if belongsTo(dir, kind) {
+	if BelongsTo(dir, kind) {
 		return nil
 	}
 
 	for other, owner := range owners {
-		if belongsTo(dir, other) {
+		if BelongsTo(dir, other) {
 			return fmt.Errorf("data directory %s belongs to %s: it contains %s; "+
 				"set --data-dir to this server's own directory or to an empty one", dir, owner, other)
 		}
@@ -52,8 +52,8 @@ func checkOwner(dir string, kind Kind) error {
 	return nil
 }
 
-// belongsTo reports whether the directory contains the file that identifies a kind of server.
-func belongsTo(dir string, kind Kind) bool {
+// BelongsTo reports whether the directory contains the file that identifies a kind of server.
+func BelongsTo(dir string, kind Kind) bool {
 	_, err := os.Stat(filepath.Join(dir, string(kind)))
 	return err == nil
 }

@@ -15,6 +15,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"regexp"
 	"runtime/debug"
 	"strings"
 )
@@ -44,6 +45,22 @@ func New(hosts ...string) *Guard {
 	delete(g.hosts, "") // an address may be unset, or have no host
 	g.allowAll = g.hosts["*"]
 	return g
+}
+
+// hostPattern matches a host name with an optional port.
+var hostPattern = regexp.MustCompile(`^[\w-]+(\.[\w-]+)*\.?(:\d+)?$`)
+
+// ValidateHosts returns an error for a host that no request can name, such as a URL or a pattern.
+func ValidateHosts(hosts []string) error {
+	for _, host := range hosts {
+		_, err := netip.ParseAddr(strings.Trim(hostName(host), "[]"))
+		if isAddress := err == nil; isAddress || host == "" || host == "*" || hostPattern.MatchString(host) {
+			continue
+		}
+		return fmt.Errorf("allowed-hosts: %q can never match: want a host name such as kv.example.com, "+
+			"without a scheme, a path or a pattern; * alone allows every name", host)
+	}
+	return nil
 }
 
 // hostName returns the host of HOST or HOST:PORT in a comparable form.

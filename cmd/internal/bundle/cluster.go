@@ -134,6 +134,9 @@ func parseMachine(text string) (Server, error) {
 	if hasZone && (zone == "" || len(zone) > partition.MaxNameSize) {
 		return Server{}, fmt.Errorf("%q: want a zone of 1 to %d bytes after =", text, partition.MaxNameSize)
 	}
+	if err := partition.CheckPlaceName(zone); err != nil {
+		return Server{}, fmt.Errorf("zone %w", err)
+	}
 
 	withoutBrackets := strings.TrimSuffix(strings.TrimPrefix(host, "["), "]")
 	if ip, err := netip.ParseAddr(withoutBrackets); err == nil {

@@ -107,6 +107,9 @@ func (r *Registrar) register(ctx context.Context, req protocol.Register) (protoc
 	if rejection := checkIdentity(current, &req); rejection != nil {
 		return *rejection, nil
 	}
+	if err := checkPlaceNames(current, &req); err != nil && !r.State.IsFrozen() { // a frozen map may be outdated
+		return protocol.Reply{Code: protocol.Invalid, Text: err.Error()}, err
+	}
 
 	silent, rejection := r.checkPreviousIncarnation(&req.Node)
 	if rejection != nil {

@@ -29,6 +29,28 @@ func checkSize(req *protocol.Register) error {
 	return nil
 }
 
+// checkPlaceNames rejects a zone or a machine with invisible characters, unless the cluster has accepted it before.
+// This is no rule of the state machine, because the logs of earlier releases contain such registrations.
+func checkPlaceNames(current *partition.Map, req *protocol.Register) error {
+	n := &req.Node
+	known, isKnown := current.Node(n.ID)
+	if !isKnown {
+		if req.AcceptedMapVersion > 0 {
+			return nil // the coordinators have lost the map that had this node
+		}
+		known = &partition.Node{}
+	}
+
+	if err := partition.CheckPlaceName(n.Zone); err != nil && n.Zone != known.Zone {
+		return fmt.Errorf("its zone %w", err)
+	}
+	lacksMachine := isKnown && known.Machine == "" // maps before cluster version 3 did not record it
+	if err := partition.CheckPlaceName(n.Machine); err != nil && n.Machine != known.Machine && !lacksMachine {
+		return fmt.Errorf("its machine %w", err)
+	}
+	return nil
+}
+
 // checkReported returns an error if the node reports an implausible map version, cluster version or epoch, or a
 // cluster version that this coordinator does not know.
 func checkReported(current *partition.Map, req *protocol.Register) error {

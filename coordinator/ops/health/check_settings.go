@@ -207,6 +207,39 @@ func machineOfMostCoordinators(v *view) (machine string, ids []string) {
 	return "", nil
 }
 
+// checkPlaceNames finds zones and machines with invisible characters, which earlier releases accepted.
+func checkPlaceNames(v *view) findings {
+	var nodes []partition.NodeID
+	var details []string
+	for i := range v.Map.Nodes {
+		n := &v.Map.Nodes[i]
+		hasBadName := partition.CheckPlaceName(n.Zone) != nil || partition.CheckPlaceName(n.Machine) != nil
+		if hasBadName && n.Membership != partition.Replaced {
+			nodes = append(nodes, n.ID)
+			details = append(details, fmt.Sprintf("Node %s has the zone %q and the machine %q.", n.ID, n.Zone, n.Machine))
+		}
+	}
+	for _, r := range reportsOf(v.coordinators) {
+		if partition.CheckPlaceName(r.Machine) != nil {
+			details = append(details, fmt.Sprintf("Coordinator %s has the machine %q.", r.ID, r.Machine))
+		}
+	}
+	if len(details) == 0 {
+		return nil
+	}
+
+	return findings{{
+		Code:     "invisible-characters",
+		Severity: status.Warning,
+		Runbook:  singleFailureRunbook,
+		Nodes:    nodes,
+		Title:    "The name of a zone or a machine has invisible characters.",
+		Detail:   each(details, func(detail string) string { return detail }),
+		ToDo:     "Correct `--zone` or `--machine`, and restart the server. Check its scripts for Windows line ends.",
+		Risk:     "The name counts as a separate place, so several replicas of a partition may be in the real one.",
+	}}
+}
+
 // checkZones finds the zones whose loss would stop writes.
 func checkZones(v *view) findings {
 	m := v.Map

@@ -94,6 +94,7 @@ func diagnose(f *facts) *diagnosis {
 	found = slices.Concat(found, failing,
 		checkMachines(v),
 		checkZones(v),
+		checkPlaceNames(v),
 		checkLoadBalance(v),
 		checkEqualSettings(v),
 		checkUnsupportedCommands(v),

@@ -314,6 +314,8 @@ var findingCases = map[string]struct {
 	"coordinators on two machines": {func(s *scene) { s.setCoordinatorMachines("m1", "m2") }, "", nil},
 	"two zones": {func(s *scene) { s.setZones("a", "a", "b", "b") },
 		"info zone-risk", []string{"zones a and b", "zone a, 2 of 4", "at least 3 zones"}},
+	"zone with a carriage return": {func(s *scene) { s.setZones("a", "b", "c", "a\r") },
+		"warning invisible-characters", []string{`n4 has the zone "a\r"`}},
 	"zone and no zone":      {func(s *scene) { s.setZones("a", "a") }, "info zone-risk", []string{"if zone a fails"}},
 	"one zone":              {func(s *scene) { s.setZones("a", "a", "a", "a") }, "", nil},
 	"two zones are enough":  {func(s *scene) { s.setZones("a", "a", "b", "b"); s.setMinInSync(1) }, "", nil},
