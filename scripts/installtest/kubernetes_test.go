@@ -173,7 +173,7 @@ func testOtherNamespace(t *testing.T, k kubernetes) {
 
 // These commands write files, although the root is read-only.
 func testCommands(t *testing.T, k kubernetes) {
-	run(t, k.shell(command+"put exported value"))
+	run(t, k.shell(command+"put exported value --server holdfast:7070"))
 	check(t, k.prints(command+"export --snapshot | grep -c exported", "1"))
 	run(t, k.shell(command+"backup create /tmp/backups --initialized=false\n"+command+"backup verify --restore /tmp/backups"))
 	k.follow(t, "kubectl exec coordinator-0 -- holdfast debug")

@@ -676,17 +676,21 @@ func TestPromotionBringsTheNewestRBACPolicy(t *testing.T) {
 		return nil
 	})
 
-	// The first standby takes the policy from the old cluster, and the second one from the last change file.
+	// The first standby takes the policy from the old cluster, and the others from the last change file.
 	run(old, "user", "set", "late", "--role", "admin")
-	for _, flags := range [][]string{fromFlags(old), {"--source-lost"}} {
+	run(old, "cert", "revoke", "client/stolen")
+	for _, flags := range [][]string{fromFlags(old), {"--source-lost"}, {"--source-lost", "--no-rbac-policy"}} {
 		standby := start(t, options)
 		run(standby, "backup", "restore", dir, "--follow", "--encryption-key-file", key)
 		awaitCluster(t, standby.Nodes[0], "the base backup is loaded", func(c *mapjson.Cluster) bool {
 			return c.Standby.Progress.Point.IsSet()
 		})
 		run(standby, append([]string{"backup", "promote"}, flags...)...)
-		if users := run(standby, "user", "list"); !strings.Contains(users, "late") {
+		if users := run(standby, "user", "list"); strings.Contains(users, "late") == slices.Contains(flags, "--no-rbac-policy") {
 			t.Errorf("with %q: got the users %s", flags, users)
+		}
+		if revoked := run(standby, "cert", "revoked"); !strings.Contains(revoked, "client/stolen") {
+			t.Errorf("with %q: got the revocations %s, want client/stolen", flags, revoked)
 		}
 	}
 }
