@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // policyCluster has three nodes whose policy contains the tokens revoked and kept. The requests go to n1.
@@ -52,6 +53,9 @@ func (c *policyCluster) send(p *access.Policy, to ...partition.NodeID) {
 	}
 }
 
+// pass lets virtual time pass.
+func (c *policyCluster) pass(d time.Duration) { wait.Sleep(c.t.Context(), d) }
+
 // want checks which tokens n1 accepts, and the reason why it is not ready.
 func (c *policyCluster) want(when string, notReady error, valid ...string) {
 	c.t.Helper()
@@ -73,22 +77,22 @@ func TestNodeWithoutCoordinatorsLearnsRevocationsFromPeers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newPolicyCluster(t, partition.LatestClusterVersion)
-		time.Sleep(5 * time.Second)
+		c.pass(5 * time.Second)
 		c.coordinators.isDown.Store(true)
-		time.Sleep(time.Minute)
+		c.pass(time.Minute)
 		c.want("without coordinators", nil, c.revoked, c.kept)
 
 		c.send(c.newer, "n2")
-		time.Sleep(10 * time.Second)
+		c.pass(10 * time.Second)
 		c.want("with the word of one peer", nil, c.revoked, c.kept)
 
 		c.send(&access.Policy{Version: c.newer.Version}, "n3")
-		time.Sleep(10 * time.Second)
+		c.pass(10 * time.Second)
 		c.want("with peers that disagree", nil, c.revoked, c.kept)
 
 		c.newer.Version++
 		c.send(c.newer, "n2", "n3")
-		time.Sleep(2 * policyCheckInterval)
+		c.pass(2 * policyCheckInterval)
 		c.want("with the word of two peers", errOutdatedPolicy, c.kept)
 
 		policy := c.node("n1").requests.Authorizer.Policy()
@@ -112,11 +116,11 @@ func TestRestrictionOutlastsPeers(t *testing.T) {
 		c := newPolicyCluster(t, partition.LatestClusterVersion)
 		c.coordinators.isDown.Store(true)
 		c.send(c.newer, "n2", "n3")
-		time.Sleep(5 * time.Second)
+		c.pass(5 * time.Second)
 
 		c.stop("n2")
 		c.stop("n3")
-		time.Sleep(time.Minute)
+		c.pass(time.Minute)
 		if got := c.getWithToken("/v1/caller", c.revoked); got != http.StatusUnauthorized {
 			t.Errorf("got status %d for the revoked token, want 401", got)
 		}
@@ -128,16 +132,16 @@ func TestCoordinatorsOverrulePeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newPolicyCluster(t, partition.LatestClusterVersion)
 		c.send(c.newer, "n2", "n3")
-		time.Sleep(10 * time.Second)
+		c.pass(10 * time.Second)
 		c.want("with contact to the coordinators", nil, c.revoked, c.kept)
 
 		c.coordinators.isDown.Store(true)
-		time.Sleep(2 * policyCheckInterval)
+		c.pass(2 * policyCheckInterval)
 		c.coordinators.isDown.Store(false)
-		time.Sleep(2 * policyCheckInterval)
+		c.pass(2 * policyCheckInterval)
 		c.want("while the coordinators may still send the policy", errOutdatedPolicy, c.kept)
 
-		time.Sleep(overrulingChecks * policyCheckInterval)
+		c.pass(overrulingChecks * policyCheckInterval)
 		c.want("after they have not", nil, c.revoked, c.kept)
 	})
 }
@@ -148,7 +152,7 @@ func TestFrozenCoordinatorsDoNotOverrulePeers(t *testing.T) {
 		c := newPolicyCluster(t, partition.LatestClusterVersion)
 		c.coordinators.isFrozen.Store(true)
 		c.send(c.newer, "n2", "n3")
-		time.Sleep(time.Minute)
+		c.pass(time.Minute)
 		c.want("while the map is frozen", errOutdatedPolicy, c.kept)
 	})
 }
@@ -158,9 +162,9 @@ func TestPeersAreAskedForPoliciesFromClusterVersion5(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newPolicyCluster(t, partition.ClusterVersion4)
 		c.send(c.newer, "n2", "n3")
-		time.Sleep(5 * time.Second)
+		c.pass(5 * time.Second)
 		c.coordinators.isDown.Store(true)
-		time.Sleep(10 * time.Second)
+		c.pass(10 * time.Second)
 		c.want("at cluster version 4", nil, c.revoked, c.kept)
 	})
 }

@@ -26,7 +26,8 @@ func TestRestrictedRoleIsIntersection(t *testing.T) {
 	}
 
 	rapid.Check(t, func(t *rapid.T) {
-		own, other := drawRole(t), drawRole(t)
+		own := drawRole(t)
+		other := drawRole(t)
 		restricted := own.restrictedBy(other)
 
 		for _, claims := range []*Claims{nil, ada} {
@@ -88,7 +89,9 @@ func TestRestrictedPolicyKeepsOnlyCommonKeysOfIssuers(t *testing.T) {
 	policyWith := func(keys ...PublicKey) *Policy {
 		return &Policy{Roles: []Role{{Name: "web"}}, Issuers: []Issuer{{Name: "login", Audience: "hf", Role: "web", Keys: keys}}}
 	}
-	removed, kept, added := PublicKey{ID: "1"}, PublicKey{ID: "2"}, PublicKey{ID: "3"}
+	removed := PublicKey{ID: "1"}
+	kept := PublicKey{ID: "2"}
+	added := PublicKey{ID: "3"}
 
 	if got := policyWith(removed, kept).RestrictedBy(policyWith(kept, added)).Issuers; len(got) != 1 || !slices.Equal(got[0].Keys, []PublicKey{kept}) {
 		t.Errorf("got the issuers %v, want one with the key %v", got, kept)
