@@ -52,6 +52,7 @@ const (
 func (c *continuousCommand) Run(ctx context.Context) error {
 	if c.MinIO != "" { // all nodes and commands inherit the environment
 		err := errors.Join(
+			os.Setenv("AWS_EC2_METADATA_DISABLED", "true"),
 			os.Setenv("AWS_ACCESS_KEY_ID", minioAccount),
 			os.Setenv("AWS_SECRET_ACCESS_KEY", minioAccount))
 		if err != nil {

@@ -27,6 +27,8 @@ import (
 func TestMain(m *testing.M) {
 	os.Setenv("AWS_ACCESS_KEY_ID", "test") // the commands must not look for the credentials of this machine
 	os.Setenv("AWS_SECRET_ACCESS_KEY", "test")
+	os.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	os.Setenv("AWS_PROFILE", "")
 	os.Setenv("XDG_CONFIG_HOME", "/nonexistent") // nor must they find the user's clusters
 	go pauses.watch()
 	goleak.VerifyTestMain(m, goleak.IgnoreCurrent())

@@ -19,7 +19,7 @@ func TestHangingCredentialsFileIsAbandoned(t *testing.T) {
 	}
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", path)
 	t.Setenv("AWS_ACCESS_KEY_ID", "")
-	t.Setenv("AWS_ACCESS_KEY", "")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "")
 	b, err := Open("s3://shop?region=here&endpoint=http://127.0.0.1:1")
 	if err != nil {
 		t.Fatal(err)

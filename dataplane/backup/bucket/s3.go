@@ -7,40 +7,24 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"net/http"
 	"net/url"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/cenkalti/backoff/v5"
 	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 )
 
-const (
-	// attemptTimeout limits one request to S3, and also one operation on a directory bucket. Transferring an object of
-	// 64 MiB in that time requires 220 KB/s.
-	attemptTimeout = 5 * time.Minute
-	// maxAttempts is how often a request is sent. The pauses between all attempts add up to about half a minute.
-	maxAttempts = 10
-	// callTimeout limits all attempts together. No attempt begins after backoff.DefaultMaxElapsedTime.
-	callTimeout = backoff.DefaultMaxElapsedTime + attemptTimeout
-	// metadataTimeout limits the request for the credentials of the machine's IAM role, which hangs outside AWS.
-	metadataTimeout = 3 * time.Second
-)
-
 // s3 is a prefix in a bucket of any service that speaks S3.
 type s3 struct {
-	client *minio.Client
-	bucket string
-	prefix string // empty, or ends with a slash
+	service *s3Service
+	bucket  string
+	prefix  string // empty, or ends with a slash
 }
 
-// openS3 opens the bucket at an s3:// URL. It looks for credentials in the same places as the AWS tools.
+// openS3 opens the bucket at an s3:// URL.
 func openS3(text string) (backup.Bucket, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.User != nil { // the errors never quote the text, which may contain a secret
@@ -55,7 +39,7 @@ func openS3(text string) (backup.Bucket, error) {
 	if err != nil {
 		return nil, err
 	}
-	client, err := newS3Client(address, region)
+	service, err := newS3Service(address, region)
 	if err != nil {
 		return nil, err
 	}
@@ -64,9 +48,9 @@ func openS3(text string) (backup.Bucket, error) {
 	if prefix != "" {
 		prefix += "/"
 	}
-	s := &s3{client: client, bucket: u.Host, prefix: prefix}
+	s := &s3{service: service, bucket: u.Host, prefix: prefix}
 
-	// Calls may hang, because the client reads credential files, and runs a credential_process, without a context.
+	// Calls may hang, because the files with the credentials are read without a context.
 	return detach(s, "s3://"+s.bucket+"/"+s.prefix, callTimeout), nil
 }
 
@@ -93,81 +77,12 @@ func parseS3Query(rawQuery string) (region, address string, _ error) {
 	return region, address, nil
 }
 
-func newS3Client(address, region string) (*minio.Client, error) {
-	if strings.ContainsAny(address, "@?#") { // the address may contain a secret
-		return nil, errors.New("the endpoint has a user, a query or a fragment: " +
-			"want https://HOST:PORT or http://HOST:PORT")
-	}
-	endpoint, err := url.Parse(address)
-	isHTTP := err == nil && (endpoint.Scheme == "http" || endpoint.Scheme == "https")
-	if !isHTTP || strings.Trim(endpoint.Path, "/") != "" {
-		return nil, fmt.Errorf("endpoint %q: want https://HOST:PORT or http://HOST:PORT", address)
-	}
-
-	client, err := minio.New(endpoint.Host, &minio.Options{
-		Secure:     endpoint.Scheme == "https",
-		Region:     region,
-		MaxRetries: 1, // s3.retry retries instead, because minio-go does not retry after a truncated response
-		Creds: credentials.NewChainCredentials([]credentials.Provider{
-			&credentials.EnvAWS{},
-			&credentials.FileAWSCredentials{},
-			&credentials.IAM{Client: &http.Client{Timeout: metadataTimeout}},
-		}),
-	})
-	if err != nil {
-		return nil, fmt.Errorf("endpoint %q: %w", address, err)
-	}
-	return client, nil
-}
-
-// retry sends a request until it succeeds, or the service rejects it permanently.
-func (s *s3) retry(ctx context.Context, verb, name string, request func(context.Context) error) error {
-	delays := &backoff.ExponentialBackOff{
-		InitialInterval:     100 * time.Millisecond,
-		RandomizationFactor: 0.5,
-		Multiplier:          2,
-		MaxInterval:         10 * time.Second,
-	}
-	var lastFailure error
-	_, err := backoff.Retry(ctx, func() (none struct{}, err error) {
-		ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
-		defer cancel()
-		err = request(ctx)
-		if ctx.Err() == nil {
-			lastFailure = err
-		}
-		return none, classifyS3Error(err)
-	}, backoff.WithBackOff(delays), backoff.WithMaxTries(maxAttempts))
-
-	if errors.Is(err, context.DeadlineExceeded) && lastFailure != nil { // a timeout alone does not tell what to fix
-		err = fmt.Errorf("%w after: %s", err, lastFailure.Error())
-	}
-	if err != nil {
+// retry sends a request about a file, and names that file in the error.
+func (s *s3) retry(ctx context.Context, verb, name string, request s3Request) error {
+	if err := s.service.retry(ctx, request); err != nil {
 		return fmt.Errorf("%s s3://%s/%s%s: %w", verb, s.bucket, s.prefix, name, err)
 	}
 	return nil
-}
-
-// classifyS3Error marks the errors that a retry cannot cure as permanent, and translates those that backup.Bucket
-// specifies.
-func classifyS3Error(err error) error {
-	s3Err := minio.ToErrorResponse(err)
-	isThrottled := s3Err.StatusCode == http.StatusTooManyRequests
-	isInterrupted := s3Err.Code == "RequestTimeout" || s3Err.Code == "IncompleteBody"
-	isClientError := s3Err.StatusCode/100 == 4
-
-	switch {
-	case s3Err.Code == minio.NoSuchKey:
-		return backoff.Permanent(fs.ErrNotExist)
-	case s3Err.StatusCode == http.StatusRequestedRangeNotSatisfiable:
-		return backoff.Permanent(io.ErrUnexpectedEOF)
-	case isThrottled || isInterrupted:
-		return err // unlike other client errors, these are worth a retry
-	case isClientError || s3Err.StatusCode == http.StatusInsufficientStorage:
-		return backoff.Permanent(err)
-	default:
-		return err
-	}
 }
 
 // Put implements backup.Bucket.
@@ -177,8 +92,8 @@ func (s *s3) Put(ctx context.Context, name string, data []byte) error {
 
 // Upload implements backup.Bucket. The service compares the MD5 of what it receives.
 func (s *s3) Upload(ctx context.Context, name string, data io.ReaderAt, size int64) error {
-	return s.retry(ctx, "write", name, func(ctx context.Context) error {
-		_, err := s.client.PutObject(ctx, s.bucket, s.prefix+name, io.NewSectionReader(data, 0, size), size,
+	return s.retry(ctx, "write", name, func(ctx context.Context, client *minio.Client) error {
+		_, err := client.PutObject(ctx, s.bucket, s.prefix+name, io.NewSectionReader(data, 0, size), size,
 			minio.PutObjectOptions{DisableMultipart: true, SendContentMd5: true, DisableContentSha256: true})
 		return err
 	})
@@ -191,12 +106,12 @@ func (s *s3) Get(ctx context.Context, name string, offset, size int64) ([]byte, 
 	}
 
 	data := make([]byte, size)
-	return data, s.retry(ctx, "read", name, func(ctx context.Context) error {
+	return data, s.retry(ctx, "read", name, func(ctx context.Context, client *minio.Client) error {
 		var options minio.GetObjectOptions
 		if err := options.SetRange(offset, offset+size-1); err != nil {
 			return err
 		}
-		body, info, _, err := minio.Core{Client: s.client}.GetObject(ctx, s.bucket, s.prefix+name, options)
+		body, info, _, err := minio.Core{Client: client}.GetObject(ctx, s.bucket, s.prefix+name, options)
 		if err != nil {
 			return err
 		}
@@ -216,9 +131,9 @@ func (s *s3) Get(ctx context.Context, name string, offset, size int64) ([]byte, 
 
 // List implements backup.Bucket.
 func (s *s3) List(ctx context.Context, dir string) (files map[string]backup.File, err error) {
-	err = s.retry(ctx, "list", dir, func(ctx context.Context) error {
+	err = s.retry(ctx, "list", dir, func(ctx context.Context, client *minio.Client) error {
 		files = map[string]backup.File{}
-		for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: s.prefix + dir}) {
+		for o := range client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: s.prefix + dir}) {
 			if o.Err != nil {
 				return o.Err
 			}
@@ -233,15 +148,15 @@ func (s *s3) List(ctx context.Context, dir string) (files map[string]backup.File
 }
 
 // ListAfter implements backup.Bucket.
-func (s *s3) ListAfter(ctx context.Context, dir, after string, limit int) (files []backup.NamedFile, err error) {
-	options := minio.ListObjectsOptions{Prefix: s.prefix + dir, Recursive: true, MaxKeys: limit}
+func (s *s3) ListAfter(ctx context.Context, prefix, after string, limit int) (files []backup.NamedFile, err error) {
+	options := minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true, MaxKeys: limit}
 	if after != "" {
 		options.StartAfter = s.prefix + after
 	}
 
-	err = s.retry(ctx, "list", dir, func(ctx context.Context) error {
+	err = s.retry(ctx, "list", prefix, func(ctx context.Context, client *minio.Client) error {
 		files = nil
-		for o := range s.client.ListObjectsIter(ctx, s.bucket, options) {
+		for o := range client.ListObjectsIter(ctx, s.bucket, options) {
 			if o.Err != nil {
 				return o.Err
 			}
@@ -259,9 +174,9 @@ func (s *s3) ListAfter(ctx context.Context, dir, after string, limit int) (files
 	return files, nil
 }
 
-// Delete implements backup.Bucket.
+// Delete implements backup.Bucket. Unlike S3, Google Cloud Storage reports that an object is missing.
 func (s *s3) Delete(ctx context.Context, name string) error {
-	return s.retry(ctx, "delete", name, func(ctx context.Context) error {
-		return s.client.RemoveObject(ctx, s.bucket, s.prefix+name, minio.RemoveObjectOptions{})
-	})
+	return ignoreMissing(s.retry(ctx, "delete", name, func(ctx context.Context, client *minio.Client) error {
+		return client.RemoveObject(ctx, s.bucket, s.prefix+name, minio.RemoveObjectOptions{})
+	}))
 }
