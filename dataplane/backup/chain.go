@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // A chain is a series of change files that covers a cluster's history without a gap. The name of each file contains
@@ -40,6 +42,14 @@ type Cursor struct {
 	// Position is the sum of the sequences of all partitions. Because each point is a moment of the whole cluster, the
 	// sum orders the points of a chain without relying on a clock.
 	Position uint64
+}
+
+// reportedPoint returns the newest point that the map knows, without its position. Its Chain is "" if there is none.
+func reportedPoint(m *partition.Map) Cursor {
+	if m == nil {
+		return Cursor{}
+	}
+	return Cursor{Chain: m.Backups.Continuous.Chain, Time: time.UnixMilli(m.Backups.Continuous.Newest)}
 }
 
 func positionOf(points []capture.Point) (sum uint64) {
@@ -113,8 +123,8 @@ func ParseChain(chain string) (clusterID string, number int) {
 // subdirectories returns the sorted names in a directory that contains only directories.
 func (r Repository) subdirectories(ctx context.Context, dir string) (names []string, _ error) {
 	files, err := r.Bucket.List(ctx, dir)
-	for path := range files {
-		name, _, _ := strings.Cut(strings.TrimPrefix(path, dir), "/")
+	for file := range files {
+		name, _, _ := strings.Cut(strings.TrimPrefix(file, dir), "/")
 		names = append(names, name)
 	}
 	slices.Sort(names)
@@ -132,26 +142,56 @@ func (r Repository) Chains(ctx context.Context, clusterID string) ([]string, err
 
 // NewestChain returns the chain that a cluster has begun last, or "" if it has none.
 func (r Repository) NewestChain(ctx context.Context, clusterID string) (string, error) {
-	chains, err := r.Chains(ctx, clusterID)
-	if err != nil || len(chains) == 0 {
-		return "", err
+	return r.newestChainAfter(ctx, clusterID, "" /* after */)
+}
+
+// NewestChainSince is like NewestChain, but begins its search at a recent point, if the repository has one. It thus
+// avoids the pruned beginning of the chain, where a versioned bucket may take minutes to pass the delete markers.
+func (r Repository) NewestChainSince(ctx context.Context, clusterID string, recent Cursor) (string, error) {
+	if recent.Chain != "" {
+		if chain, err := r.newestChainAfter(ctx, clusterID, recent.pathPrefix()); chain != "" || err != nil {
+			return chain, err
+		}
 	}
-	return chains[len(chains)-1], nil
+	return r.NewestChain(ctx, clusterID)
+}
+
+// newestChainAfter returns the last chain of a cluster that has a file whose name sorts after a given one.
+func (r Repository) newestChainAfter(ctx context.Context, clusterID, after string) (newest string, _ error) {
+	const pageFiles = 100
+	for {
+		page, err := r.Bucket.ListAfter(ctx, changesDir+clusterID+"-", after, pageFiles)
+		if err != nil {
+			return "", err
+		}
+
+		var chain string
+		for _, file := range page {
+			chain, _, _ = strings.Cut(strings.TrimPrefix(file.Name, changesDir), "/")
+			if owner, _ := ParseChain(chain); owner == clusterID {
+				newest = chain
+			}
+		}
+		if len(page) < pageFiles {
+			return newest, nil
+		}
+		after = max(chainDir(chain)+"~", page[len(page)-1].Name) // this skips the rest of that chain
+	}
 }
 
 // joinChain makes a backup a base of its cluster's newest chain, unless that chain begins after it.
-func (r Repository) joinChain(ctx context.Context, m *Manifest) error {
-	chain, err := r.NewestChain(ctx, m.ClusterID)
+func (r Repository) joinChain(ctx context.Context, m *Manifest, recent Cursor) error {
+	chain, err := r.NewestChainSince(ctx, m.ClusterID, recent)
 	if err != nil || chain == "" {
 		return err
 	}
-	at := Cursor{Chain: chain, Position: positionOf(m.Points())}
+	at := Cursor{Chain: chain, Time: m.Time, Position: positionOf(m.Points())}
 	if err := r.CheckChainReaches(ctx, at); err != nil {
 		return ignoreDamage(err)
 	}
 
 	// After a recovery that has lost data, a later chain may begin at a lower position.
-	newest, err := r.NewestChangeFile(ctx, chain)
+	newest, err := r.newestChangeFileSince(ctx, chain, recent)
 	if err != nil {
 		return err
 	}
@@ -179,9 +219,13 @@ func ignoreDamage(err error) error {
 // CheckChainReaches returns a *BrokenChainError unless a chain reaches back to a base backup. No deletion removes the
 // last file before a base, so this distinguishes a chain that was lost from one that ends with the base.
 func (r Repository) CheckChainReaches(ctx context.Context, base Cursor) error {
-	for f, err := range r.changeFiles(ctx, chainDir(base.Chain), "" /* after */) {
-		if err != nil || f.From <= base.Position {
-			return err
+	// The search begins near the base, for the same reason as in NewestChainSince.
+	near := Cursor{Chain: base.Chain, Time: base.Time.Add(-time.Hour)}
+	for _, after := range []string{near.pathPrefix(), ""} {
+		for f, err := range r.changeFiles(ctx, chainDir(base.Chain), after) {
+			if err != nil || f.From <= base.Position {
+				return err
+			}
 		}
 	}
 	return BrokenAfter(base, fmt.Errorf("%w: change files are missing from %s", ErrCorrupt, chainDir(base.Chain)))
@@ -285,26 +329,43 @@ func (r Repository) ChangeFileAt(ctx context.Context, at Cursor) (ChangeFile, er
 }
 
 // NewestChangeFile returns the file with the highest position in a chain's last hour, or ErrNotFound.
-func (r Repository) NewestChangeFile(ctx context.Context, chain string) (newest ChangeFile, _ error) {
+func (r Repository) NewestChangeFile(ctx context.Context, chain string) (ChangeFile, error) {
 	hours, err := r.subdirectories(ctx, chainDir(chain))
 	if err != nil {
 		return ChangeFile{}, err
 	}
 
 	for _, hour := range slices.Backward(hours) {
-		for f, err := range r.changeFiles(ctx, chainDir(chain), chainDir(chain)+hour) {
-			if err != nil {
-				return ChangeFile{}, err
-			}
-			if f.Position >= newest.Position {
-				newest = f
-			}
-		}
-		if newest.Chain != "" {
-			return newest, nil
+		if newest, err := r.highestFileAfter(ctx, chain, chainDir(chain)+hour); newest.Chain != "" || err != nil {
+			return newest, err
 		}
 	}
 	return ChangeFile{}, fmt.Errorf("chain %s: %w", chain, ErrNotFound)
+}
+
+// newestChangeFileSince is like NewestChangeFile, but begins its search as NewestChainSince does.
+func (r Repository) newestChangeFileSince(ctx context.Context, chain string, recent Cursor) (ChangeFile, error) {
+	if recent.Chain == chain {
+		hour := path.Dir(recent.pathPrefix())
+		if newest, err := r.highestFileAfter(ctx, chain, hour); newest.Chain != "" || err != nil {
+			return newest, err
+		}
+	}
+	return r.NewestChangeFile(ctx, chain)
+}
+
+// highestFileAfter returns the file with the highest position among those whose names sort after a given one, or the
+// zero value if there is none.
+func (r Repository) highestFileAfter(ctx context.Context, chain, after string) (highest ChangeFile, _ error) {
+	for f, err := range r.changeFiles(ctx, chainDir(chain), after) {
+		if err != nil {
+			return ChangeFile{}, err
+		}
+		if f.Position >= highest.Position {
+			highest = f
+		}
+	}
+	return highest, nil
 }
 
 // NewestChanges opens the newest file of a cluster's newest chain, or returns ErrNotFound.

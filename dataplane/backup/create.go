@@ -44,6 +44,8 @@ type Options struct {
 	IsEarly     bool // see Summary
 	BufferBytes int  // see capture.Options; it also scales the buffers for blocks and objects
 	Logger      *slog.Logger
+
+	recent Cursor // if it is set, a base backup searches for its chain from this point on
 }
 
 const (
@@ -234,7 +236,7 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 	m := c.manifest(&cluster, result)
 	if c.options.IsBase {
 		// The chain is looked up only now, because a new one may have begun during the copy.
-		if err := c.joinChain(ctx, m); err != nil {
+		if err := c.joinChain(ctx, m, c.options.recent); err != nil {
 			return nil, fmt.Errorf("find the chain of change files: %w", err)
 		}
 	}

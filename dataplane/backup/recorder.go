@@ -26,6 +26,8 @@ const (
 	changesReportInterval = 5 * time.Second
 	// resumeTimeout limits the search for the point at which a recording begins.
 	resumeTimeout = 30 * time.Second
+	// slowResumeTimeout applies instead after a search has timed out in a bucket that does respond.
+	slowResumeTimeout = 15 * time.Minute
 	// spoolGrace is how long a recorder waits for the spool of a node that has failed, before it accepts a gap. It
 	// exceeds one attempt to upload a file of 10 MiB.
 	spoolGrace = time.Minute
@@ -64,6 +66,7 @@ type Recorder struct {
 	// Only Run uses these fields.
 	gap       suspectedGap
 	lastFence string // the switch whose last point is known to be stored
+	slowURL   string // a search at this URL has timed out, and no file has been stored since
 }
 
 // suspectedGap is a point that the cluster could not continue. Because a gap costs a base backup, a recorder accepts
@@ -170,8 +173,17 @@ func (r *Recorder) record(ctx context.Context, m *partition.Map) error {
 		}
 	}
 
-	start, err := r.findStart(resuming, repository, m)
+	// Without a recent point in the map, the search must pass the delete markers of a versioned bucket.
+	searching := resuming
+	if r.slowURL == m.Settings.Backup.URL {
+		searching, cancel = context.WithTimeout(ctx, slowResumeTimeout)
+		defer cancel()
+	}
+	start, err := r.findStart(searching, repository, m)
 	if err != nil {
+		if searching.Err() != nil {
+			r.slowURL = m.Settings.Backup.URL
+		}
 		return err
 	}
 	if isLastPoint(m, start.Fence) {
@@ -188,6 +200,9 @@ func (r *Recorder) record(ctx context.Context, m *partition.Map) error {
 		spool:     newSpool(r.spoolDir, r.node.SpareDiskBytes),
 	}
 	err = session.run(ctx, start)
+	if session.hasStored.Load() {
+		r.slowURL = ""
+	}
 	if errors.Is(err, capture.ErrGap) {
 		r.suspectGap(m, start.Cursor, err)
 	}
@@ -196,13 +211,14 @@ func (r *Recorder) record(ctx context.Context, m *partition.Map) error {
 
 // findStart returns the newest change file of a cluster. If a new chain must begin, only the result's Chain is set.
 func (r *Recorder) findStart(ctx context.Context, repository Repository, m *partition.Map) (*Changes, error) {
-	chain, err := repository.NewestChain(ctx, m.ClusterID)
+	reported := reportedPoint(m)
+	chain, err := repository.NewestChainSince(ctx, m.ClusterID, reported)
 	if err != nil {
 		return nil, err
 	}
 
 	if chain != "" {
-		start, err := r.openNewest(ctx, repository, chain)
+		start, err := r.openNewest(ctx, repository, chain, reported)
 		isGap := errors.Is(err, capture.ErrGap) || errors.Is(err, ErrCorrupt) || errors.Is(err, ErrNotFound)
 		if !isGap {
 			return start, err
@@ -240,8 +256,10 @@ func nextChain(m *partition.Map, newestStored string) string {
 }
 
 // openNewest opens the newest file of a chain, unless the cluster is known to be unable to continue it.
-func (r *Recorder) openNewest(ctx context.Context, repository Repository, chain string) (*Changes, error) {
-	newest, err := repository.NewestChangeFile(ctx, chain)
+func (r *Recorder) openNewest(
+	ctx context.Context, repository Repository, chain string, reported Cursor,
+) (*Changes, error) {
+	newest, err := repository.newestChangeFileSince(ctx, chain, reported)
 	if err != nil {
 		return nil, err
 	}

@@ -37,6 +37,7 @@ type site struct {
 	isIdle        atomic.Bool
 	hasBurst      atomic.Bool  // the next change file exceeds the spool
 	rejectedVerbs atomic.Value // the verbs that the bucket rejects, as one string
+	hasMarkers    atomic.Bool  // the nodes see a markedBucket
 
 	mu   sync.Mutex
 	m    partition.Map
@@ -90,7 +91,9 @@ func onSiteFrom(t *testing.T, timeOfDay time.Duration, test func(*testing.T, *si
 		s.m.Settings.Backup = partition.BackupSchedule{URL: "/mnt", Every: 600, KeepLast: 2, ChangesEvery: 10}
 		s.m.Partitions = []partition.Configuration{{Replicas: []partition.Replica{{Node: "n1"}, {Node: "n2"}}}}
 
-		open := func(string) (Repository, error) { return s.Repository, nil }
+		open := func(string) (Repository, error) {
+			return Repository{Bucket: markedBucket{s.bucket, &s.hasMarkers}}, nil
+		}
 		log := slog.New(slog.NewTextHandler(s, nil))
 		var running sync.WaitGroup
 		for i, id := range []partition.NodeID{"n1", "n2"} {
@@ -155,6 +158,7 @@ func (s *site) RecordBackup(_ context.Context, r partition.BackupReport) bool {
 		}
 		c.Failure = ""
 		c.Chain = r.Changes.Chain
+		c.Newest = r.Changes.Newest
 	}
 	return true
 }
@@ -244,6 +248,88 @@ func (s *site) files() (all []ChangeFile) {
 		all = append(all, f)
 	}
 	return all
+}
+
+// markedBucket is a versioned bucket with millions of delete markers at the beginning of each chain.
+type markedBucket struct {
+	Bucket
+	hasMarkers *atomic.Bool
+}
+
+const markerDelay = 3 * time.Minute
+
+func (b markedBucket) passMarkers(ctx context.Context, prefix, after string) error {
+	if b.hasMarkers.Load() && strings.HasPrefix(prefix, changesDir) && after == "" {
+		wait.Sleep(ctx, markerDelay)
+		return ctx.Err()
+	}
+	return nil
+}
+
+func (b markedBucket) List(ctx context.Context, dir string) (map[string]File, error) {
+	if err := b.passMarkers(ctx, dir, ""); err != nil {
+		return nil, err
+	}
+	return b.Bucket.List(ctx, dir)
+}
+
+func (b markedBucket) ListAfter(ctx context.Context, prefix, after string, limit int) ([]NamedFile, error) {
+	if err := b.passMarkers(ctx, prefix, after); err != nil {
+		return nil, err
+	}
+	return b.Bucket.ListAfter(ctx, prefix, after, limit)
+}
+
+func TestSlowListingsDelayNoTakeover(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		s.hasMarkers.Store(true)
+		s.changeMap(func(m *partition.Map) { m.Backups.Continuous.Turn = m.NextBackupNode(m.ChangesNode()) })
+		for range 30 {
+			s.pass(10 * time.Second)
+			s.expect(1, 1)
+		}
+		s.expectLoggedGaps(0)
+	})
+}
+
+// The map has no recent point, as after recover map.
+func TestRecordingResumesDespiteSlowListings(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		s.hasMarkers.Store(true)
+		s.changeMap(func(m *partition.Map) { m.Settings.Backup.ChangesEvery = 0 })
+		s.pass(time.Minute)
+		s.changeMap(func(m *partition.Map) {
+			m.Settings.Backup.ChangesEvery = 10
+			m.Backups.Continuous = partition.ContinuousBackup{}
+		})
+
+		s.pass(20 * markerDelay)
+		files := s.files()
+		if lag := s.position.Load() - files[len(files)-1].Position; lag > 2 {
+			t.Errorf("the newest change file lags by %d entries, want at most 2", lag)
+		}
+		if state := s.nodes[0].Map().Backups.Continuous; state.Failure != "" || state.WindowFrom == 0 {
+			t.Errorf("the map reports %+v, want a window and no failure", state)
+		}
+	})
+}
+
+func TestNewestChainIsFoundFromAnyPoint(t *testing.T) {
+	t.Parallel()
+	r, b := newRepository()
+	at := func(chain string, second int) Cursor { return Cursor{Chain: chain, Time: time.Unix(int64(second), 0)} }
+	want := ChainName("shop", 3)
+	for _, chain := range []string{ChainName("shop", 1), ChainName("shop-0", 9), want, ChainName("shop-2", 9), ChainName("z", 9)} {
+		for second := range 250 {
+			noError(t, b.Put(t.Context(), ChangeFile{Cursor: at(chain, second)}.Path(), nil))
+		}
+	}
+
+	for _, recent := range []Cursor{{}, at(ChainName("shop", 1), 0), at(want, 249), at(want, 999), at(ChainName("shop", 4), 0)} {
+		if got, err := r.NewestChainSince(t.Context(), "shop", recent); err != nil || got != want {
+			t.Errorf("since %v: got %q, %v; want %q", recent, got, err, want)
+		}
+	}
 }
 
 func TestSpoolBridgesOutageThatOutlastsHistory(t *testing.T) {
@@ -693,7 +779,7 @@ func TestBaseNeedsChainOfItsHistory(t *testing.T) {
 		noError(t, err)
 		other := &Manifest{Summary: Summary{ClusterID: "shop"}, Partitions: slices.Clone(base.Partitions)}
 		other.Partitions[1].Lineage++
-		if err := s.joinChain(t.Context(), other); err != nil || other.Chain != "" {
+		if err := s.joinChain(t.Context(), other, Cursor{}); err != nil || other.Chain != "" {
 			t.Errorf("a backup of another lineage has joined %q, %v", other.Chain, err)
 		}
 

@@ -130,7 +130,7 @@ func (r *recording) uploadAll(ctx context.Context) error {
 
 		if time.Since(checkedAt) >= chainCheckInterval {
 			checkedAt = time.Now()
-			if r.hasNewerChain(ctx, f.Chain) {
+			if r.hasNewerChain(ctx, f.Cursor) {
 				return errSuperseded
 			}
 		}
@@ -140,11 +140,11 @@ func (r *recording) uploadAll(ctx context.Context) error {
 
 // hasNewerChain reports whether another node, perhaps one that was paused, is known to have begun a later chain. New
 // base backups join that chain, so the change files must go there too.
-func (r *recording) hasNewerChain(ctx context.Context, chain string) bool {
+func (r *recording) hasNewerChain(ctx context.Context, stored Cursor) bool {
 	ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
 	defer cancel()
-	newest, err := r.target.NewestChain(ctx, r.clusterID)
-	return err == nil && newest > chain
+	newest, err := r.target.NewestChainSince(ctx, r.clusterID, stored)
+	return err == nil && newest > stored.Chain
 }
 
 func (r *recording) uploadWithRetries(ctx context.Context, f ChangeFile) error {

@@ -35,9 +35,9 @@ type Bucket interface {
 	Get(ctx context.Context, name string, offset, size int64) ([]byte, error)
 	// List returns the files and subdirectories of a directory by their names. A missing directory is empty.
 	List(ctx context.Context, dir string) (map[string]File, error)
-	// ListAfter returns the first files below a directory, at any depth, whose names sort after a given one. They are
+	// ListAfter returns the first files, at any depth, whose names have a prefix and sort after a given one. They are
 	// sorted, and fewer than limit only if there are no more.
-	ListAfter(ctx context.Context, dir, after string, limit int) ([]NamedFile, error)
+	ListAfter(ctx context.Context, prefix, after string, limit int) ([]NamedFile, error)
 	// Delete removes a file, if it exists.
 	Delete(ctx context.Context, name string) error
 }

@@ -95,8 +95,8 @@ func (b *memoryBucket) Upload(ctx context.Context, name string, data io.ReaderAt
 	return b.Put(ctx, name, all)
 }
 
-func (b *memoryBucket) ListAfter(ctx context.Context, dir, after string, limit int) (page []NamedFile, _ error) {
-	files, err := b.List(ctx, dir)
+func (b *memoryBucket) ListAfter(ctx context.Context, prefix, after string, limit int) (page []NamedFile, _ error) {
+	files, err := b.List(ctx, prefix)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		if name > after && len(page) < limit {
 			page = append(page, NamedFile{name, files[name]})

@@ -319,6 +319,7 @@ func (s *Scheduler) createOrOpen(ctx context.Context, r Repository, clusterID st
 		IsEarly:     j.isEarly,
 		BufferBytes: s.BufferBytes,
 		Logger:      s.log,
+		recent:      reportedPoint(s.node.Map()),
 	}
 	manifest, err := r.Create(ctx, s.node, options)
 	switch {

@@ -26,8 +26,6 @@ import (
 )
 
 func TestBucketsKeepFiles(t *testing.T) {
-	t.Setenv("AWS_ACCESS_KEY_ID", "id")
-	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
 	service := s3mem.New()
 	server := httptest.NewServer(gofakes3.New(service).Server())
 	defer server.Close()
@@ -90,6 +88,12 @@ func checkNestedFiles(t *testing.T, b backup.Bucket) {
 		got, err := b.ListAfter(t.Context(), "changes/a/", after, 2)
 		if err != nil || !slices.EqualFunc(got, want, func(f backup.NamedFile, name string) bool { return f.Name == name && f.Size == 4 }) {
 			t.Errorf("after %q: got %v, %v; want %v", after, got, err, want)
+		}
+	}
+
+	for prefix, want := range map[string]int{"changes/a": 4, "changes/b": 0, "changes/a/1": 2, "changes/a/1/y": 1} {
+		if got, err := b.ListAfter(t.Context(), prefix, "", 5); err != nil || len(got) != want {
+			t.Errorf("with the prefix %q: got %v, %v; want %d files", prefix, got, err, want)
 		}
 	}
 

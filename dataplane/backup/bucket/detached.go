@@ -59,9 +59,9 @@ func (d detached) List(ctx context.Context, dir string) (map[string]backup.File,
 }
 
 // ListAfter implements backup.Bucket.
-func (d detached) ListAfter(ctx context.Context, dir, after string, limit int) ([]backup.NamedFile, error) {
-	return await(ctx, d, dir, func(ctx context.Context) ([]backup.NamedFile, error) {
-		return d.bucket.ListAfter(ctx, dir, after, limit)
+func (d detached) ListAfter(ctx context.Context, prefix, after string, limit int) ([]backup.NamedFile, error) {
+	return await(ctx, d, prefix, func(ctx context.Context) ([]backup.NamedFile, error) {
+		return d.bucket.ListAfter(ctx, prefix, after, limit)
 	})
 }
 

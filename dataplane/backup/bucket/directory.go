@@ -132,16 +132,20 @@ func (d directory) List(_ context.Context, dir string) (map[string]backup.File, 
 }
 
 // ListAfter implements backup.Bucket.
-func (d directory) ListAfter(ctx context.Context, dir, after string, limit int) (files []backup.NamedFile, _ error) {
-	err := fs.WalkDir(os.DirFS(string(d)), path.Clean(dir), func(name string, e fs.DirEntry, err error) error {
+func (d directory) ListAfter(ctx context.Context, prefix, after string, limit int) ([]backup.NamedFile, error) {
+	var files []backup.NamedFile
+	root := path.Dir(prefix)
+	err := fs.WalkDir(os.DirFS(string(d)), root, func(name string, e fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return ignoreMissing(err)
 		case len(files) == limit:
 			return fs.SkipAll
+		case e.IsDir() && name != root && !strings.HasPrefix(name, prefix):
+			return fs.SkipDir
 		case e.IsDir() && name+"/" < after && !strings.HasPrefix(after, name+"/"):
 			return fs.SkipDir
-		case e.IsDir() || name <= after:
+		case e.IsDir() || name <= after || !strings.HasPrefix(name, prefix):
 			return ctx.Err()
 		}
 
@@ -154,12 +158,12 @@ func (d directory) ListAfter(ctx context.Context, dir, after string, limit int) 
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("list %s: %w", d.path(dir), err)
+		return nil, fmt.Errorf("list %s: %w", d.path(root), err)
 	}
 	return files, nil
 }
 
-// ignoreMissing drops the error about a file that was deleted during a listing.
+// ignoreMissing drops the error about a file that does not exist, or no longer.
 func ignoreMissing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -182,7 +182,7 @@ func (f *follower) checkNoGap(ctx context.Context) error {
 	}
 	f.gapCheckedAt = time.Now()
 
-	switch newest, err := f.repository.NewestChain(ctx, f.sourceID); {
+	switch newest, err := f.repository.NewestChainSince(ctx, f.sourceID, cursorOf(f.progress.Point)); {
 	case err != nil:
 		return err
 	case newest == "":

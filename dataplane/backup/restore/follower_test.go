@@ -389,15 +389,23 @@ func (s *modelSource) addBackup(name string, isBase bool) backup.Summary {
 type countingBucket struct {
 	backup.Bucket
 	lists, manifests atomic.Int64
+	fromOldest       atomic.Int64 // the listings of change files that would pass the delete markers of a versioned bucket
+}
+
+func (b *countingBucket) count(prefix, after string) {
+	b.lists.Add(1)
+	if strings.HasPrefix(prefix, "changes/") && after == "" {
+		b.fromOldest.Add(1)
+	}
 }
 
 func (b *countingBucket) List(ctx context.Context, dir string) (map[string]backup.File, error) {
-	b.lists.Add(1)
+	b.count(dir, "")
 	return b.Bucket.List(ctx, dir)
 }
 
 func (b *countingBucket) ListAfter(ctx context.Context, dir, after string, limit int) ([]backup.NamedFile, error) {
-	b.lists.Add(1)
+	b.count(dir, after)
 	return b.Bucket.ListAfter(ctx, dir, after, limit)
 }
 
@@ -455,11 +463,15 @@ func TestWaitingStandbySendsFewRequests(t *testing.T) {
 
 			wait.Sleep(t.Context(), time.Minute+time.Millisecond)
 			counted.lists.Store(0)
+			counted.fromOldest.Store(0)
 			wait.Sleep(t.Context(), 10*time.Minute)
 			lists := counted.lists.Load() / 10
 			manifests := counted.manifests.Load()
 			if lists > test.listsPerMinute || manifests != test.manifests {
 				t.Errorf("%s: got %d listings a minute and %d reads of manifests, want %+v", name, lists, manifests, test)
+			}
+			if got := counted.fromOldest.Load(); got > 0 {
+				t.Errorf("%s: %d listings began at the oldest change file, want none", name, got)
 			}
 		})
 	}
