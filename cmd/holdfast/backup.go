@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 type backupCommand struct {
@@ -62,9 +63,6 @@ func (u bucketURL) placeQuestion() string {
 	return "Are the bucket and the prefix right?"
 }
 
-// shellQuote makes text a single word for a POSIX shell.
-func shellQuote(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
-
 // notInitializedError names backup init last, because running it on an empty mount point would defeat the check.
 func (u bucketURL) notInitializedError() error {
 	steps := "run"
@@ -73,7 +71,7 @@ func (u bucketURL) notInitializedError() error {
 	}
 	return fmt.Errorf("no backup was made: %s has no initialized repository. %s "+
 		"To begin a new repository there, %s: holdfast backup init %s",
-		safeText(u.absolute()), u.placeQuestion(), steps, shellQuote(u.absolute()))
+		safeText(u.absolute()), u.placeQuestion(), steps, shellword.Quote(u.absolute()))
 }
 
 // openRepository returns the repository at a URL, without encryption keys.

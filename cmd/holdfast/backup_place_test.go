@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/devcluster"
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 func TestBackupRequiresAKnownPlace(t *testing.T) {
@@ -46,7 +47,7 @@ func TestBackupRequiresAKnownPlace(t *testing.T) {
 		t.Fatal(err)
 	}
 	share := filepath.Join(here, "my share")
-	beforeCommand, _, hasCommand := strings.Cut(run(1, share, "create", share, server), "backup init '"+share+"'")
+	beforeCommand, _, hasCommand := strings.Cut(run(1, share, "create", share, server), "backup init "+shellword.Quote(share))
 	if !hasCommand || !strings.Contains(beforeCommand, "mounted") {
 		t.Errorf("got %q, want a question about the mount, and then the quoted command", beforeCommand)
 	}
