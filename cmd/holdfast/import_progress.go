@@ -31,6 +31,8 @@ type importProgress struct {
 	bar   *mpb.Bar      // the only bar in bars, or nil
 	keys  atomic.Int64  // the keys processed so far, which the bar reads from its own goroutine
 
+	isOnTerminal bool // standard output is a terminal, which a malformed line must not control
+
 	mu       sync.Mutex // mu guards the fields below
 	out      io.Writer  // receives one line for each key that failed or does not fit
 	position int64      // in the unit of total
@@ -46,10 +48,11 @@ type importProgress struct {
 
 func newImportProgress(t *terminal, name string, total int64) *importProgress {
 	p := &importProgress{name: name, total: total, log: t.err, out: t.out, bars: newBars(t.err), shownAt: time.Now()}
+	p.isOnTerminal = isTerminal(t.out)
 	if p.bars == nil {
 		return p
 	}
-	if isTerminal(t.out) {
+	if p.isOnTerminal {
 		p.out = p.bars // the bars print other lines above themselves
 	}
 
@@ -91,7 +94,7 @@ func (p *importProgress) note(size int, err error, failureLine func() string) {
 		p.expired++
 	case isUnfit:
 		p.unfit++
-		fmt.Fprintln(p.out, failureLine())
+		p.printFailure(failureLine())
 	default:
 		p.failed++
 		if p.firstErr == nil {
@@ -100,12 +103,20 @@ func (p *importProgress) note(size int, err error, failureLine func() string) {
 		if p.firstInvalid == nil && exitCodeOf(dataError(err)) == exitUsage {
 			p.firstInvalid = err
 		}
-		fmt.Fprintln(p.out, failureLine())
+		p.printFailure(failureLine())
 	}
 
 	p.position += int64(size)
 	p.keys.Add(1)
 	p.show()
+}
+
+// printFailure prints the line for a key that was not imported. The caller holds mu.
+func (p *importProgress) printFailure(line string) {
+	if p.isOnTerminal {
+		line = safeText(line)
+	}
+	fmt.Fprintln(p.out, line)
 }
 
 // show updates the display if enough time has passed. The caller holds mu.
