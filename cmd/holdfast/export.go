@@ -110,7 +110,7 @@ func (c *exportCommand) exportSnapshot(ctx context.Context, t *terminal, cluster
 	if err != nil {
 		return tempDirError(err)
 	}
-	defer temporary.Close()
+	defer func() { _ = temporary.Close() }() // the export does not depend on it
 	if err := checkSpaceForSnapshot(ctx, cluster, temporary); err != nil {
 		return tempDirError(err)
 	}
