@@ -20,8 +20,8 @@ import (
 type addressFlags struct {
 	AdvertiseHTTPAddr string   `name:"advertise-http-addr" placeholder:"HOST:PORT" computed:"the address of --http-addr" help:"HTTP address that other processes use for this server. Required if --http-addr listens on all interfaces."`
 	AdvertisePeerAddr string   `placeholder:"HOST:PORT" computed:"the address of --peer-addr" help:"Peer address that other processes use for this server. Required if --peer-addr listens on all interfaces."`
-	Machine           string   `placeholder:"NAME" computed:"the host of the advertised peer address; none for a loopback address" limit:"at most 255 bytes" help:"Computer that this server runs on. Set it in containers and virtual machines. Replicas of a partition are kept on different machines, and holdfast status warns if one machine has too many replicas or coordinators."`
-	AllowedHosts      []string `placeholder:"HOST" help:"Host names that HTTP clients may use for this server, such as the name of a load balancer. IP addresses, localhost and the advertised name are always allowed. * allows every name."`
+	Machine           string   `placeholder:"NAME" computed:"the host of the advertised peer address; none for a loopback address" limit:"at most 255 bytes, no invisible characters" help:"Computer that this server runs on. Set it in containers and virtual machines. Replicas of a partition are kept on different machines, and holdfast status warns if one machine has too many replicas or coordinators."`
+	AllowedHosts      []string `placeholder:"HOST" help:"Host names that HTTP clients may use for this server, such as the name of a load balancer. IP addresses, localhost and the advertised name are always allowed. * alone allows every name; other patterns are not supported."`
 
 	HTTPIdleTimeout time.Duration `name:"http-idle-timeout" placeholder:"DURATION" default:"2m" limit:"above 0" help:"Time after which this server closes an idle HTTP connection. It must be longer than the idle timeout of a load balancer."`
 }
