@@ -106,11 +106,13 @@ var scenarios = []scenario{
 		// Random shortages rarely leave a primary with a full disk and enough memory, so fill all disks first.
 		startFaults := w.startFaults
 		w.startFaults = func() {
-			const fullFor = 3 * time.Second
-			for _, n := range w.regularNodes() {
-				w.setBackpressure(n, replica.DiskPressure, fullFor)
-			}
-			w.after(fullFor, startFaults)
+			const fullAfter, fullFor = 2 * time.Second, 3 * time.Second // a touch needs a value from before
+			w.after(fullAfter, func() {
+				for _, n := range w.regularNodes() {
+					w.setBackpressure(n, replica.DiskPressure|replica.LowDiskSpace, fullFor)
+				}
+				w.after(fullFor, startFaults)
+			})
 		}
 	}, valuesRenewedOnFullDisk},
 	{"slowed writes", transactional(only(kindBackpressure)), responsesSlowed},
