@@ -153,15 +153,14 @@ func (s *clusterState) unreachable() error {
 }
 
 // expectClocks tells the cluster clock which servers can confirm the time.
-func (s *clusterState) expectClocks() {
-	client := s.client()
+func (s *clusterState) expectClocks(m *partition.Map) {
 	coordinators := 0
-	for _, c := range client.Status().Coordinators {
+	for _, c := range s.client().Status().Coordinators {
 		if !c.Unlisted {
 			coordinators++
 		}
 	}
-	s.clock.Expect(len(client.Map().RemainingNodes()), coordinators)
+	s.clock.Expect(len(m.RemainingNodes()), coordinators)
 }
 
 // servingView is the cluster as requests and backups see it: it has a map only while the node may serve.

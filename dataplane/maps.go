@@ -37,6 +37,7 @@ func (f *mapFollower) setMap(m *partition.Map) {
 		f.scope.log.Warn("map version not stored; retrying with the next map", slog.Any("err", err))
 	}
 
+	f.replicas.cluster.expectClocks(m)
 	f.links.SetMap(m)
 	f.listener.SetMap(m)
 	f.replicas.snapshots.throttle.SetRate(m.Rebalance.Throttle)

@@ -119,6 +119,10 @@ func (h *replicaHost) Report(o replica.Observation) {
 		attrs = append(attrs,
 			slog.String("node", string(o.Learner)), slog.String("reason", o.Reason), slog.Duration("pause", o.Pause))
 		h.scope.log.Warn("learner paused; retrying later", attrs...)
+	case replica.TTLsPaused:
+		h.observed.addNotice(h.scope.now(), mapclient.Notice{Kind: mapclient.TTLsPaused, Partition: o.Partition})
+		h.scope.log.Warn("outage not counted against TTLs; the partition's values may expire late",
+			slog.String("partition", o.Partition.String()), slog.String("reason", o.Reason))
 	case replica.SlowNode:
 		h.scope.log.Warn("slow node delays writes; removing it from in-sync sets if enough other replicas are in sync",
 			slog.String("node", string(o.Slow)), slog.Duration("took", o.AckTime))

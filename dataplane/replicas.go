@@ -293,9 +293,23 @@ func (l *localReplicas) createExecutors(
 			Owns:           func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == group },
 			Host:           host,
 
+			ClusterTime:       l.clusterTime,
 			DetectSlow:        acks.update,
 			DetectSlowNetwork: roundTrips.update,
 		}))
+	}
+}
+
+// clusterTime implements replica.Config.ClusterTime.
+func (l *localReplicas) clusterTime() (_ time.Time, at replica.Time, isConfirmed bool) {
+	// After a pause between the readings of the two clocks, they would not belong together.
+	const maxPause = 10 * time.Millisecond
+	for {
+		at = l.scope.now()
+		reading, hasMajority := l.cluster.clock.MajorityTime()
+		if l.scope.now().Sub(at) <= maxPause {
+			return reading, at, hasMajority
+		}
 	}
 }
 

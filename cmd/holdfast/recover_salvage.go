@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/backup/salvage"
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -112,12 +113,18 @@ func (o *salvageOutput) Item(item salvage.Item) error {
 		to = &o.certain
 	}
 
+	// The TTL has kept running since the node stopped, so that an import brings back no value that has expired.
+	expiresIn := item.TimeLeft
+	if !item.ExpiresAt.IsZero() {
+		expiresIn = time.Until(item.ExpiresAt)
+	}
+
 	return to.write(&client.Item{
 		Key:             item.Key,
 		Value:           item.Value,
 		Size:            len(item.Value),
 		HasTTL:          item.TimeLeft > 0,
-		ExpiresIn:       item.TimeLeft,
+		ExpiresIn:       expiresIn,
 		ContentType:     item.Format.ContentType(),
 		ContentEncoding: item.Format.ContentEncoding(),
 	})

@@ -35,6 +35,7 @@ const MaxNotices = liveness.MaxNotices
 // The kinds of notices.
 const (
 	ReplicaCorrupt      = liveness.ReplicaCorrupt
+	TTLsPaused          = liveness.TTLsPaused
 	LearnerPaused       = liveness.LearnerPaused
 	CertificateExpiring = liveness.CertificateExpiring
 	KeyHot              = liveness.KeyHot

@@ -41,6 +41,35 @@ func keepAlive(ctx context.Context, c *client.Client, key string, address []byte
 	}
 }
 
+// directory is a consumer's list of instances. All of them expire during a long outage of the cluster, so it falls
+// back to those that have vanished until they have had the time to register again.
+type directory struct {
+	listed     map[string]string // the address of each listed instance
+	vanished   map[string]string // the instances that have vanished recently
+	vanishedAt time.Time
+}
+
+func (d *directory) update(listed map[string]string) {
+	if time.Since(d.vanishedAt) > instanceTTL {
+		d.vanished = map[string]string{}
+	}
+	for key, address := range d.listed {
+		if _, isListed := listed[key]; !isListed {
+			d.vanished[key] = address
+			d.vanishedAt = time.Now()
+		}
+	}
+	d.listed = listed
+}
+
+// instances returns the instances to which requests should go.
+func (d *directory) instances() map[string]string {
+	if len(d.listed) == 0 && time.Since(d.vanishedAt) <= instanceTTL {
+		return d.vanished
+	}
+	return d.listed
+}
+
 // An instance of a service registers its address, and a consumer follows the list of instances.
 func Example_serviceDiscovery() {
 	c, err := client.New(client.Config{Servers: servers()}) // name several nodes, so that renewals survive a failure
@@ -64,20 +93,26 @@ func Example_serviceDiscovery() {
 	}
 	defer instances.Close()
 
+	var known directory
 	for view, err := range instances.Views(ctx) {
 		if err != nil { // the end of ctx is an error too
 			panic(err)
 		}
-		if view.Len() == 0 && running.Err() != nil {
-			fmt.Println("no instance is left")
-			return
-		}
+		listed := map[string]string{}
 		for item := range view.List("") {
-			fmt.Println(item.Key, "is at", string(item.Value))
+			listed[item.Key] = string(item.Value)
+		}
+		known.update(listed)
+
+		if len(listed) > 0 {
+			fmt.Println("listed:", known.instances())
 			stop() // the instance shuts down
+		} else if running.Err() != nil {
+			fmt.Println("none is listed; falling back to", known.instances())
+			return
 		}
 	}
 	// Output:
-	// services/{api}/i-7 is at 10.0.0.7:80
-	// no instance is left
+	// listed: map[services/{api}/i-7:10.0.0.7:80]
+	// none is listed; falling back to map[services/{api}/i-7:10.0.0.7:80]
 }

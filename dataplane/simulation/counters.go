@@ -12,6 +12,7 @@ const (
 	faultCrashAll
 	faultShutdown
 	faultClockRate
+	faultWrongClock
 	faultWipe
 	faultDamagedCopy
 	faultAllInSyncLost
@@ -207,6 +208,8 @@ const (
 	valuesRefreshed
 	valuesRenewedOnFullDisk
 	expiriesKept
+	outagesSkipped
+	outagesNotSkipped
 	listsMade
 	secondaryLists
 	transactionsApplied

@@ -45,6 +45,7 @@ func (p *process) newExecutorGroup(number int, heldPromise time.Duration) *execu
 		DetectSlow:       p.slowDetector.Update,
 		Owns:             func(id partition.ID) bool { return p.group(id) == g },
 		Reserve:          p.reserve,
+		ClusterTime:      p.clusterTime,
 	})
 	return g
 }
@@ -190,6 +191,9 @@ func (p *process) handleObservation(o replica.Observation) {
 
 	switch o.Kind {
 	case replica.HoldEnded: // only the metrics of a node use it
+	case replica.TTLsPaused:
+		w.coverage[outagesNotSkipped]++
+		w.truth[o.Partition].timeline.pausedAt = w.now
 	case replica.HashesEqual:
 		w.coverage[hashesEqual]++
 	case replica.HashesDiffer:

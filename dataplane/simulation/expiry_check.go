@@ -57,10 +57,17 @@ func (t *groundTruth) checkExpiry(expired *keyVersion, e *entry.Entry) {
 
 // checkTTLPassed checks that the TTL of a call has passed in true time, which catches a logged time that runs ahead.
 // Logged time follows the clocks of the partition's primaries, so it must not outrun the fastest possible clock.
+// After an outage it follows the cluster time.
 func (t *groundTruth) checkTTLPassed(c *call) {
 	w := t.w
 	const rounding = 2 * time.Millisecond // logged time counts whole milliseconds
 	shortest := time.Duration(float64(c.ttl-rounding) / maxClockRate)
+	if skippedAt := t.timeline.skippedAt; skippedAt >= c.startedAt {
+		if w.hadWrongMajority {
+			return // values expire by the wrong time, as on a single machine with a wrong clock
+		}
+		shortest -= w.skipError(skippedAt)
+	}
 	if age := time.Duration(w.now - c.startedAt); age < shortest {
 		w.fail(violation.Expiry, "%s: the value of %s expires after %v, want at least %v", t.id, c, age, shortest)
 	}
@@ -160,7 +167,7 @@ func (t *groundTruth) checkKeptInTime(c *call, parent, write *entry.Entry, kept 
 // isOverdue reports whether a value must have expired by an instant, even by the slowest
 // clock. The TTL counts from the latest of three events: the write, the end of all faults,
 // and the start of the partition's only copy. While no copy runs, the partition's time
-// stands still.
+// may stand still: see checkOutagesCounted.
 func (w *world) isOverdue(t *groundTruth, v *keyVersion, at instant) bool {
 	if !v.present || v.write.Expires == entry.Never || !w.healed {
 		return false

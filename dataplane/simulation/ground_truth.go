@@ -32,6 +32,9 @@ type groundTruth struct {
 	recoveryRequestedAt instant          // when the operator last requested a recovery
 	before              beforeRecovery
 
+	timeline      timeline
+	skippedBefore map[entry.IdempotencyID]entry.LoggedTime // timeline.skipped at each Idempotency-Key's last entry
+
 	lastCopyStartedAt instant // when a node last started with the only running copy
 	// lastMinInSync is the partition's min-in-sync when it lost its last in-sync or eligible replica.
 	lastMinInSync int
@@ -62,23 +65,25 @@ func (k *keyHistory) versionsUpTo(sequence uint64) []keyVersion {
 
 // keyVersion is one committed write of a key.
 type keyVersion struct {
-	sequence uint64
-	present  bool // false if the write deleted the key
-	value    []byte
-	at       instant      // when the first replica applied the write
-	write    *entry.Entry // the put or the delete
-	ttlFrom  *call        // the call that chose when the value expires, if any
+	sequence  uint64
+	present   bool // false if the write deleted the key
+	value     []byte
+	at        instant      // when the first replica applied the write
+	write     *entry.Entry // the put or the delete
+	ttlFrom   *call        // the call that chose when the value expires, if any
+	failovers int          // timeline.failovers at the write
 }
 
 func newGroundTruth(w *world, id partition.ID) *groundTruth {
 	return &groundTruth{
-		w:            w,
-		id:           id,
-		requests:     map[entry.RequestID]uint64{},
-		idempotent:   map[entry.IdempotencyID][]*entry.Entry{},
-		notApplied:   map[entry.RequestID]*call{},
-		keys:         map[string]*keyHistory{},
-		acknowledged: map[partition.NodeID][]acknowledgedCopy{},
+		w:             w,
+		id:            id,
+		requests:      map[entry.RequestID]uint64{},
+		idempotent:    map[entry.IdempotencyID][]*entry.Entry{},
+		skippedBefore: map[entry.IdempotencyID]entry.LoggedTime{},
+		notApplied:    map[entry.RequestID]*call{},
+		keys:          map[string]*keyHistory{},
+		acknowledged:  map[partition.NodeID][]acknowledgedCopy{},
 	}
 }
 
@@ -133,6 +138,7 @@ func (t *groundTruth) commit(by *replicaState, e *entry.Entry) {
 	t.commitNumbers = append(t.commitNumbers, w.coverage[entriesCommitted])
 	if e.Kind == entry.Noop {
 		w.coverage[noOpEntries]++
+		t.recordNoop(e)
 	}
 
 	t.recordWrites(e)
@@ -154,12 +160,13 @@ func (t *groundTruth) recordWrites(e *entry.Entry) {
 		t.checkRefreshed(replaced, write)
 		ttlFrom := t.checkKeptExpiry(replaced, e, write)
 		k.versions = append(k.versions, keyVersion{
-			sequence: e.Sequence,
-			present:  write.Kind == entry.Put,
-			value:    write.Value,
-			at:       t.w.now,
-			write:    write,
-			ttlFrom:  ttlFrom,
+			sequence:  e.Sequence,
+			present:   write.Kind == entry.Put,
+			value:     write.Value,
+			at:        t.w.now,
+			write:     write,
+			ttlFrom:   ttlFrom,
+			failovers: t.timeline.failovers,
 		})
 		t.checkExpiry(replaced, e)
 	}

@@ -17,13 +17,15 @@ func (t *groundTruth) checkIdempotency(e *entry.Entry) {
 	}
 
 	entries := t.idempotent[e.Idempotency.ID]
-	if n := len(entries); n > 0 && entries[n-1].LoggedAt+idempotencyRetention > e.LoggedAt {
+	skipped := t.timeline.skipped - t.skippedBefore[e.Idempotency.ID] // outages do not count (rule Q6)
+	if n := len(entries); n > 0 && entries[n-1].LoggedAt+idempotencyRetention+skipped > e.LoggedAt {
 		earlier := entries[n-1]
 		t.w.fail(violation.Duplicate, "%s: idempotency key %x is applied twice: at sequence %d (logged time %d) and %d (logged time %d)",
 			t.id, e.Idempotency.ID[:8], earlier.Sequence, earlier.LoggedAt, e.Sequence, e.LoggedAt)
 	}
 
 	t.idempotent[e.Idempotency.ID] = append(entries, e)
+	t.skippedBefore[e.Idempotency.ID] = t.timeline.skipped
 	if e.Kind == entry.Decide && !t.w.reference.isVoid {
 		t.checkOtherHomes(e)
 	}

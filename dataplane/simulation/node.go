@@ -10,11 +10,12 @@ import (
 
 // node is a machine that runs a data node. It outlives the node's processes.
 type node struct {
-	w     *world
-	index int              // the machine's index in the network
-	id    partition.NodeID // the ID is empty if no process belongs on this machine (isIdle)
-	clock clock
-	disk  *disk
+	w               *world
+	index           int              // the machine's index in the network
+	id              partition.NodeID // the ID is empty if no process belongs on this machine (isIdle)
+	clock           clock
+	clockWrongUntil instant // the wall clock is wrong until then
+	disk            *disk
 	nodeDirectories
 	binary partition.ClusterVersion // the highest cluster version of the installed binary, which the next start runs
 
@@ -88,6 +89,7 @@ func (n *node) start() {
 		n.binary = w.rejectOldBinary()
 	}
 	n.chooseDomains()
+	n.maybeSetWrongClock()
 	n.maybeBackUp()
 	n.disk.incarnations.startNext(w.random.Uint64())
 

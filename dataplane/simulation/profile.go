@@ -13,12 +13,14 @@ const noLimit = 0
 // profile holds the properties of a schedule, which are drawn from its seed. Each schedule omits some
 // kinds of fault and injects others often (swarm testing), because in an even mixture one fault hides another.
 type profile struct {
-	nodes     int
-	machines  int // how many machines the nodes share, or 0 if no node names its machine
-	zones     int // how many zones the nodes are in, or 0 if no node names its zone
-	keys      int
-	clockSkew bool // the nodes' clocks run at different rates
-	upgrades  bool // the cluster mixes old and new binaries
+	nodes       int
+	machines    int // how many machines the nodes share, or 0 if no node names its machine
+	zones       int // how many zones the nodes are in, or 0 if no node names its zone
+	keys        int
+	clockSkew   bool          // the nodes' clocks run at different rates
+	wrongClocks float64       // share of the nodes' starts with a wrong wall clock
+	clockError  time.Duration // how far such a clock is ahead
+	upgrades    bool          // the cluster mixes old and new binaries
 	// fromPreviousRelease means that the upgrade leads to the latest cluster version, rather than to the trial one.
 	fromPreviousRelease bool
 	networkProfile
@@ -130,6 +132,8 @@ func drawProfile(s *scheduler) (p profile, settings partition.Settings, timings 
 	timings.SlowReplicaAfter = 3 * time.Second
 	timings.SteadyAfter = 4 * time.Second
 	p.drawTwoPhase(s, &settings)
+	p.wrongClocks = s.oneOf(0, 0.2, 0.6)
+	p.clockError = time.Duration(s.oneOf(1, 1, -1) * float64(time.Hour))
 	return p, settings, timings
 }
 

@@ -21,6 +21,7 @@ type replicaState struct {
 	lineage     uint32
 	applied     entry.Position
 	logged      entry.LoggedTime
+	anchor      entry.Anchor
 	values      []storedValue
 	requests    []requestLog
 	idempotency []idempotencyResult
@@ -148,7 +149,8 @@ func (s *replicaState) Expired(by entry.LoggedTime, limit int) (keys [][]byte, e
 func (s *replicaState) IdempotencyResult(id entry.IdempotencyID) (entry.IdempotencyResult, bool, error) {
 	for i := len(s.idempotency) - 1; i >= 0; i-- {
 		if s.idempotency[i].id == id {
-			return s.idempotency[i].IdempotencyResult, s.idempotency[i].LoggedAt+idempotencyRetention > s.logged, nil
+			result := s.idempotency[i].IdempotencyResult
+			return result, result.LoggedAt+idempotencyRetention > s.anchor.ResultTime(s.logged), nil
 		}
 	}
 	return entry.IdempotencyResult{}, false, nil
@@ -198,6 +200,9 @@ func (s *replicaState) ForgetDamage() {}
 // Unfinished implements replica.State.
 func (s *replicaState) Unfinished() []*entry.Entry { return s.unfinished.Entries() }
 
+// Anchor implements replica.State.
+func (s *replicaState) Anchor() entry.Anchor { return s.anchor }
+
 // SetLoggedNow implements replica.State. No check reads outside the executor group.
 func (s *replicaState) SetLoggedNow(entry.LoggedTime) {}
 
@@ -225,6 +230,9 @@ func (s *replicaState) Apply(entries []*entry.Entry) {
 func (s *replicaState) apply(e *entry.Entry) {
 	s.applied = e.Position
 	s.logged = max(s.logged, e.LoggedAt)
+	if anchor, ok := e.Anchor(); ok {
+		s.anchor = anchor
+	}
 	if e.Idempotency != nil {
 		result := entry.IdempotencyResult{
 			Fingerprint: e.Idempotency.Fingerprint,

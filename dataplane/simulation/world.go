@@ -79,6 +79,8 @@ type checkState struct {
 	corruptAt             []instant       // for each partition, when a copy was last found corrupt
 	configuredAt          []instant       // for each partition, when its epoch last changed
 	removals              map[removal]int // how often each replica was removed from an in-sync set
+	// hadWrongMajority is set once a node has received a wrong cluster time that a majority has confirmed.
+	hadWrongMajority bool
 	// mapNamesMissingProcess is set if the map names a process that does not exist in the schedule.
 	mapNamesMissingProcess bool
 

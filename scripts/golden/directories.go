@@ -126,7 +126,8 @@ func requests(token string) (all []exchange) {
 		case 0:
 			write(http.MethodPut, path, fmt.Sprint("value ", i))
 		case 1:
-			write(http.MethodPut, path+"?ttl=24h", "{}", "Content-Type", "application/json") // logged time stands still in the archive
+			// This is the longest TTL, because it keeps running in the archive.
+			write(http.MethodPut, path+"?ttl=87840h", "{}", "Content-Type", "application/json")
 		default:
 			write(http.MethodPut, path, "deleted")
 			write(http.MethodDelete, path, "")

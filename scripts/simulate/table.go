@@ -39,7 +39,7 @@ const (
 func allRules() []rule {
 	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, lateDuplicateRules,
 		transactionWalkRules, coordinatorRules, slowNodeRules, clusterVersionRules, ownerRules, reportRules,
-		fenceRules, lateRemovalRules, cloneRules, libraryWriteRules, storageRules, updateRules)
+		fenceRules, outageRules, lateRemovalRules, cloneRules, libraryWriteRules, storageRules, updateRules)
 }
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an
@@ -294,6 +294,16 @@ var nodeRules = []rule{
 var lateDuplicateRules = []rule{
 	{"Q3 a request below the lowest in-flight ID is applied", byTest, []edit{{replicaDir + "admission.go",
 		"	case forgotten:\n", "	case forgotten && false:\n"}}},
+}
+
+// outageRules needs more outages and wrong clocks than random schedules have.
+var outageRules = []rule{
+	{"Q6 logged time stands still during an outage", byTest, []edit{{replicaDir + "anchor.go",
+		"case to > from:", "case false:"}}},
+	{"Q6 a primary skips by a time that no majority confirms", byTest, []edit{{replicaDir + "anchor.go",
+		"c.isConfirmed && reading.Unix() > 0", "true"}}},
+	{"Q6 a primary that serves without a skip keeps the anchor", byTest, []edit{{replicaDir + "anchor.go",
+		"if !r.anchor.HasClusterTime() {\n", "if r.anchor.HasClusterTime() {\nreturn false\n} else {\n"}}},
 }
 
 // slowNodeRules has the rules for slow nodes. Their absence loses no data, so only tests notice it.

@@ -210,6 +210,7 @@ var testedRules = map[test][]rule{
 	{replicaDir, "Slow|Stall", failedTest}:                                                          slowNodeRules,
 	{stateDir, "^TestRemovalIsRejectedAfterUndrain$", failedTest}:                                   lateRemovalRules,
 	{"dataplane/simulation", "^TestNoWriteCrossesAFence", failedTest}:                               fenceRules,
+	{"dataplane/simulation", "^TestOutagesWithWrongClocks$", failedTest}:                            outageRules,
 	{livenessDir, "^TestHeartbeatOfCloneDoesNotCount$", failedTest}:                                 cloneRules,
 	{stateDir, "ClusterVersion", failedTest}:                                                        clusterVersionRules,
 	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                slices.Concat(ownerRules, reportRules),

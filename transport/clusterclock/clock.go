@@ -23,6 +23,8 @@ const (
 
 	// confirmTolerance is how close to the cluster time a clock must be in order to confirm it.
 	confirmTolerance = 100 * time.Millisecond
+	// majorityTolerance is like confirmTolerance, for MajorityTime. It allows for the delay between distant sites.
+	majorityTolerance = 500 * time.Millisecond
 	// maxSilence is how long a server that has started waits for clocks that do not reply. It covers a second probe,
 	// and is shorter than the timeout of a Redis command.
 	maxSilence = 2 * time.Second
@@ -246,6 +248,35 @@ func (c *Clock) checkConfirmation() {
 // IsConfirmed reports whether this server has heard from enough other clocks since its start. Until then, Now may
 // return the time of a wrong local clock.
 func (c *Clock) IsConfirmed() bool { return c == nil || c.isConfirmed.Load() }
+
+// MajorityTime returns the cluster time, and whether the clocks that agree with it now have more than half of the votes
+// of all servers. Unlike IsConfirmed, it never assumes that silent servers are down, so a minority of wrong clocks
+// cannot satisfy it. Use it for a time by which data is deleted.
+func (c *Clock) MajorityTime() (_ time.Time, hasMajority bool) {
+	if c == nil {
+		return time.Now(), true
+	}
+
+	// The votes must be counted for the very reading that is returned, because a clock may be set at any moment.
+	local, cluster := c.read()
+	readAt := time.Now()
+	agreeing := 0
+	if local.Sub(cluster).Abs() <= majorityTolerance {
+		agreeing = c.self.weight()
+	}
+
+	c.confirmation.Lock()
+	defer c.confirmation.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for server, b := range c.others {
+		if b.advancedTo(readAt).earliest.Sub(cluster).Abs() <= majorityTolerance {
+			agreeing += server.weight()
+		}
+	}
+	expected := c.confirmation.expected
+	return cluster, expected > 0 && 2*agreeing > expected
+}
 
 // ErrUnconfirmed means that a server does not know the cluster time yet.
 var ErrUnconfirmed = errors.New("this server has not compared its clock with those of the other servers since its start")

@@ -129,3 +129,39 @@ func TestConfirmation(t *testing.T) {
 		})
 	}
 }
+
+func TestMajorityTime(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	type skews map[string]time.Duration
+	for name, test := range map[string]struct {
+		nodes, coordinators int
+		skews               skews // the clocks that n1 has measured, and its own
+		want                bool
+	}{
+		"alone with one coordinator": {1, 1, skews{"n1": 0}, true},
+		"a majority agrees":          {3, 3, skews{"n1": 0, "c1": 0, "n2": 0}, true},
+		"a majority outvotes n1":     {3, 3, skews{"n1": day, "c2": 0, "n2": 0, "n3": 0}, true},
+		"all clocks differ":          {3, 0, skews{"n1": -day, "n2": 0, "n3": day}, false},
+		"only its own machine":       {3, 3, skews{"n1": day, "c1": day}, false},
+		"a majority that disagrees":  {3, 3, skews{"n1": day, "c1": day, "n2": 0}, false},
+		"exactly half":               {2, 0, skews{"n1": 0}, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := New(named("n1"))
+			c.SimulateSkew(test.skews["n1"])
+			c.Expect(test.nodes, test.coordinators)
+			for other, skew := range test.skews {
+				if other != "n1" {
+					c.Observe(named(other), time.Now().Add(skew), time.Now())
+				}
+			}
+			<-time.After(2 * maxSilence) // IsConfirmed is now content with one reply
+
+			now, got := c.MajorityTime()
+			if got != test.want || (got && time.Since(now).Abs() > time.Second) {
+				t.Errorf("%s: got %v ahead, confirmed: %t; want %t", name, time.Until(now), got, test.want)
+			}
+		})
+	}
+}

@@ -74,6 +74,7 @@ const MaxNotices = 16
 // The kinds of notices. The leader ignores others.
 const (
 	ReplicaCorrupt      = state.ReplicaCorrupt
+	TTLsPaused          = state.TTLsPaused
 	LearnerPaused       = state.LearnerPaused
 	CertificateExpiring = state.CertificateExpiring
 	KeyHot              = state.KeyHot
@@ -84,7 +85,7 @@ const (
 // text, so it cannot reveal a key.
 type Notice struct {
 	Kind      state.ConditionKind `json:"kind"`
-	Partition partition.ID        `json:"partition"` // the partition, for ReplicaCorrupt, LearnerPaused and KeyHot
+	Partition partition.ID        `json:"partition"` // for ReplicaCorrupt, TTLsPaused, LearnerPaused and KeyHot
 	Learner   partition.NodeID    `json:"learner"`   // the learner, for LearnerPaused
 	// Value is the key's requests per second for KeyHot, the limit for TooManyConnections, and the expiry in Unix
 	// seconds for CertificateExpiring.

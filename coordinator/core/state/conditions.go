@@ -73,6 +73,7 @@ const (
 	CoordinatorDown
 	outOfSync
 	draining
+	TTLsPaused // from cluster version 5 on
 )
 
 // These kinds stand for any finding of "holdfast status" that has no kind of its own. The subject is the finding's
@@ -119,6 +120,7 @@ var conditionEvents = map[ConditionKind]conditionDescription{
 	CoordinatorDown:     {"coordinator", severityWarning, "coordinator-down", "The leader reaches it again"},
 	outOfSync:           {"replica", severityInfo, "", "All its replicas are in sync again"},
 	draining:            {"node", severityInfo, "", "Drained: it has no replicas"},
+	TTLsPaused:          {"replica", severityWarning, "", ""},
 	FindingInfo:         {"finding", severityInfo, "", "Ended"},
 	FindingWarning:      {"finding", severityWarning, "", "Ended"},
 	FindingCritical:     {"finding", severityCritical, "", "Ended"},
@@ -210,6 +212,10 @@ func (l *eventLog) findCondition(kind ConditionKind, subject string) (int, bool)
 // begin remembers a condition, and records an event if the condition has a text. A condition that is already
 // active causes another event only if it has spread to more partitions.
 func (l *eventLog) begin(m *partition.Map, c Condition) {
+	if c.Kind == TTLsPaused && m.ClusterVersion < partition.ClusterVersion5 {
+		return // the previous release ignores this kind
+	}
+
 	c.Subject = printable(c.Subject, partition.MaxNameSize)
 	c.Text = printable(c.Text, maxEventText)
 	c.Partitions = firstOf(c.Partitions, maxEventPartitions)

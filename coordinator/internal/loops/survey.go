@@ -104,6 +104,10 @@ func (s *survey) addNotice(node string, n liveness.Notice) {
 			const text = "Learner paused: writes arrive faster than it stores them. Its primary retries later"
 			s.add(n.Kind, string(n.Learner), text, n.Partition)
 		}
+	case state.TTLsPaused:
+		const text = "Values may expire late: TTLs paused during an outage, " +
+			"because no majority of the servers confirmed the time before or after it"
+		s.add(n.Kind, node, text, n.Partition)
 	case state.CertificateExpiring:
 		s.add(n.Kind, node, "A certificate expires on "+time.Unix(n.Value, 0).UTC().Format("2006-01-02 at 15:04 UTC"))
 	case state.KeyHot:

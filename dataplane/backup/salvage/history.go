@@ -344,3 +344,23 @@ func (h *history) loggedTime() (now entry.LoggedTime) {
 	}
 	return now
 }
+
+// anchor returns the latest known anchor, which ties the partition's own clock to the cluster time.
+func (h *history) anchor() (latest entry.Anchor) {
+	consider := func(a entry.Anchor) {
+		if a.At > latest.At || latest == (entry.Anchor{}) {
+			latest = a
+		}
+	}
+	for _, e := range h.entries {
+		if a, ok := e.Anchor(); ok {
+			consider(a)
+		}
+	}
+	for _, c := range h.copies {
+		for _, s := range c.States {
+			consider(s.Meta.Anchor)
+		}
+	}
+	return latest
+}

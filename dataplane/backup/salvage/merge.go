@@ -7,6 +7,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
@@ -38,9 +39,10 @@ func (h *history) files() (files []fileState) {
 // merger writes the keys of one partition: the state of one file, called the base, and the entries after that state.
 type merger struct {
 	*history
-	id  partition.ID
-	out Output
-	now entry.LoggedTime
+	id     partition.ID
+	out    Output
+	now    entry.LoggedTime
+	anchor entry.Anchor
 
 	decisions func() (*decisions, error) // the first call reads all WALs again
 	isInDoubt map[string]bool            // a transaction may or may not have written these keys
@@ -139,10 +141,19 @@ func (m *merger) write(item partitionfile.SalvagedItem, isCertain bool) error {
 			Value:     item.Value,
 			Format:    v.Format,
 			TimeLeft:  v.TimeLeft(m.now),
+			ExpiresAt: m.expiresAt(v),
 			IsCertain: isCertain,
 		})
 	}
 	return nil
+}
+
+// expiresAt returns the cluster time at which an unexpired value expires, or zero.
+func (m *merger) expiresAt(v entry.Version) time.Time {
+	if v.Expires == entry.Never || !m.anchor.HasClusterTime() {
+		return time.Time{}
+	}
+	return time.UnixMilli(int64(m.anchor.UnixMilli)).Add(v.TimeLeft(m.anchor.At))
 }
 
 // chooseBase returns the files for rebuild, with the base first. It prefers a base that the log continues without a

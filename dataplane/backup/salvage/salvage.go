@@ -22,10 +22,12 @@ import (
 
 // Item is a key with the newest value that remains.
 type Item struct {
-	Key       string
-	Value     []byte // the value is valid until Output.Item returns
-	Format    entry.Format
-	TimeLeft  time.Duration // 0 if the value never expires
+	Key      string
+	Value    []byte // the value is valid until Output.Item returns
+	Format   entry.Format
+	TimeLeft time.Duration // 0 if the value never expires
+	// ExpiresAt is the cluster time at which TimeLeft ends. It is zero unless the partition has recorded that time.
+	ExpiresAt time.Time
 	IsCertain bool
 }
 
@@ -108,6 +110,7 @@ func (s *Source) Run(ctx context.Context, only []partition.ID, out Output) error
 			id:        id,
 			out:       out,
 			now:       h.loggedTime(),
+			anchor:    h.anchor(),
 			decisions: readDecisions,
 			isInDoubt: map[string]bool{},
 		}

@@ -339,3 +339,19 @@ func TestUnfinishedFlush(t *testing.T) {
 	flushUpTo("0-10")
 	c.salvage("the WAL lacks the last entry of the flush", c.dirs...)
 }
+
+func TestValuesExpireByTheLatestAnchor(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, longWAL)
+	for _, anchor := range []entry.Anchor{{UnixMilli: 5000, At: 100}, {UnixMilli: 70_000, At: 500}} {
+		e := c.place(0, entry.NewAnchorEntry(anchor))
+		e.ClusterVersion = entry.AnchorVersion
+		c.logs[0] = append(c.logs[0], e)
+	}
+	c.commit(0, &entry.Entry{Kind: entry.Put, Key: []byte("0-key"), Value: []byte("v"), LoggedAt: 1000, Expires: 3000})
+	c.stop()
+
+	if got, want := c.wantAllCertain().items["0-key"].ExpiresAt, time.UnixMilli(72_500); !got.Equal(want) {
+		t.Errorf("the value expires at %v, want %v", got, want)
+	}
+}

@@ -39,6 +39,7 @@ type Partition struct {
 	applied      entry.Position // the last applied entry
 	flushed      entry.Position // the last entry in the file
 	loggedTime   entry.LoggedTime
+	anchor       entry.Anchor
 	loggedTimeAt time.Time                // when the partition's logged time was loggedTime
 	hash         uint64                   // rolling hash of all applied entries
 	requests     partitionfile.Requests   // the results of applied requests, for their retries
@@ -244,6 +245,13 @@ func (p *Partition) Logged() entry.LoggedTime {
 	return p.loggedTime
 }
 
+// Anchor returns the cluster time that the applied entries have recorded beside the logged time.
+func (p *Partition) Anchor() entry.Anchor {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return p.anchor
+}
+
 // LoggedNow estimates the partition's current logged time, by adding the time since the last entry.
 func (p *Partition) LoggedNow() entry.LoggedTime {
 	p.mu.RLock()
@@ -300,6 +308,9 @@ func (p *Partition) applyEntryLocked(e *entry.Entry) (grown int64) {
 
 	p.applied = e.Position
 	p.loggedTime = max(p.loggedTime, e.LoggedAt)
+	if anchor, ok := e.Anchor(); ok {
+		p.anchor = anchor
+	}
 	p.hash = partitionfile.NextHash(p.hash, e)
 	p.requests.Record(e)
 	p.unfinished.Apply(e)
@@ -331,7 +342,7 @@ func (p *Partition) idempotencyResult(
 		if !found {
 			r, found = p.immutable.idempotency[id]
 		}
-		logged := p.loggedTime
+		now := p.anchor.ResultTime(p.loggedTime)
 		f := p.file
 		p.mu.RUnlock()
 
@@ -344,7 +355,7 @@ func (p *Partition) idempotencyResult(
 				return entry.IdempotencyResult{}, false, p.reportError("look up an idempotency key", err)
 			}
 		}
-		hasExpired := r.LoggedAt+entry.IdempotencyRetention <= logged
+		hasExpired := r.LoggedAt+entry.IdempotencyRetention <= now
 		return r, found && !hasExpired, nil
 	}
 }
@@ -358,6 +369,7 @@ func (p *Partition) load(f *partitionfile.File, shared *sharedResources) (err er
 	p.applied = m.Applied
 	p.flushed = m.Applied
 	p.loggedTime = m.LoggedTime
+	p.anchor = m.Anchor
 	p.hash = m.Hash
 	p.file = f
 	p.fileStats = m.Stats

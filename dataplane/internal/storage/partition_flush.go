@@ -44,6 +44,7 @@ func (p *Partition) beginFlush(force bool) (b flushBatch, ok bool) {
 			Generation: p.generation,
 			Applied:    p.applied,
 			LoggedTime: p.loggedTime,
+			Anchor:     p.anchor,
 			Hash:       p.hash,
 		},
 		Entries:  p.immutable.log,

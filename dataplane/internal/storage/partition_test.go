@@ -284,3 +284,38 @@ func TestFirstSweepIsBounded(t *testing.T) {
 		}
 	}
 }
+
+// The anchor must reach every copy of the state, together with the results that it keeps from expiring.
+func TestAnchorSurvivesFlushAndSnapshot(t *testing.T) {
+	t.Parallel()
+	options := smallOptions(t.TempDir())
+	f := open(t, options)
+	first := put(1, "k", "v")
+	first.Idempotency = &entry.Idempotency{ID: entry.IdempotencyID{1}}
+
+	const outage = 6 * entry.IdempotencyRetention
+	want := entry.Anchor{UnixMilli: 1, At: outage}.AfterSkip(0, outage)
+	skip := entry.NewAnchorEntry(want)
+	skip.ClusterVersion = entry.AnchorVersion
+	skip.Place(entry.Position{Sequence: 2, Epoch: first.Epoch}, outage)
+
+	p := f.CreatePartition(1, lineage)
+	for _, e := range []*entry.Entry{first, skip} {
+		f.write(1, p, e)
+		if err := f.flush(1, true); err != nil {
+			t.Fatal(err)
+		}
+	}
+	snapshot, all := chunks(t, f.Engine, 1)
+	received := receive(t, open(t, smallOptions(t.TempDir())).Engine, 1, snapshot, all)
+	f.close()
+
+	for name, p := range map[string]*Partition{"received": received, "reopened": open(t, options).recovered(1).State} {
+		if got := p.Anchor(); got != want {
+			t.Errorf("%s: got the anchor %+v, want %+v", name, got, want)
+		}
+		if _, found, err := p.IdempotencyResult(first.Idempotency.ID); !found || err != nil {
+			t.Errorf("%s: found the result from before the outage: %t, %v; want it found", name, found, err)
+		}
+	}
+}

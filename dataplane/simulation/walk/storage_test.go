@@ -142,6 +142,7 @@ func (s *appliedState) Hash() uint64 { return s.applied + s.file.hashError }
 
 // The walk's writes have no TTLs.
 
+func (*appliedState) Anchor() entry.Anchor                            { return entry.Anchor{} }
 func (*appliedState) NextExpiry() entry.LoggedTime                    { return entry.Never }
 func (*appliedState) Expired(entry.LoggedTime, int) ([][]byte, error) { return nil, nil }
 

@@ -185,6 +185,11 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 			return Entry{}, nil, err
 		}
 	}
+	if e.hasAnchor() {
+		if _, err := decodeAnchor(e.Value); err != nil {
+			return Entry{}, nil, err
+		}
+	}
 	return e, r.Rest(), nil
 }
 

@@ -28,7 +28,7 @@ func (p Position) Less(q Position) bool {
 type Kind uint8
 
 const (
-	// Noop changes nothing. It is the first entry of a new primary.
+	// Noop changes no key. It is the first entry of a new primary, and may set the partition's Anchor.
 	Noop Kind = iota + 1
 	// Put sets a key to a value.
 	Put
@@ -91,7 +91,7 @@ type Entry struct {
 	Idempotency *Idempotency
 	Format      Format // the format of a Put's value
 	Key         []byte
-	Value       []byte // for a Transaction and for two-phase commit, the encoded transaction
+	Value       []byte // for a Transaction and two-phase commit, the encoded transaction; for a Noop, any Anchor
 
 	transaction *transaction // the pointer lets other entries take 160 bytes instead of 192
 }
@@ -160,6 +160,24 @@ func (e *Entry) Write(i int) *Entry {
 	return e
 }
 
+// SetsExpiry reports whether the entry gives a value a TTL, or locks keys for such a write.
+func (e *Entry) SetsExpiry() bool {
+	if e.transaction == nil {
+		return e.Kind == Put && e.Expires != Never
+	}
+
+	anyExpires := func(writes []Entry) bool {
+		for i := range writes {
+			if writes[i].Expires != Never {
+				return true
+			}
+		}
+		return false
+	}
+	l := e.Lock()
+	return anyExpires(e.writes()) || (l != nil && (anyExpires(l.Then) || anyExpires(l.Else)))
+}
+
 // Place gives a new entry its position and its time in the log. All other fields must already be set, because Place
 // copies some of them to the writes of a transaction.
 func (e *Entry) Place(at Position, logged LoggedTime) {
@@ -225,7 +243,7 @@ func (e *Entry) IdempotencyResult() IdempotencyResult {
 
 // LoggedTime is a partition's own clock, in milliseconds since the partition was created. The primary
 // advances the logged time by the node's monotonic clock, and the next primary continues from there.
-// Logged time stands still while no replica is alive (rule Q5).
+// After a time in which no replica was alive, the primary skips forward: see Anchor (rules Q5, Q6).
 type LoggedTime uint64
 
 // Never is the expiry time of a value without a TTL.

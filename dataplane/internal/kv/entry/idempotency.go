@@ -7,7 +7,7 @@ import (
 )
 
 // IdempotencyRetention is how long a result is remembered for an Idempotency-Key: 10 minutes
-// (rule Q2).
+// of Anchor.ResultTime (rule Q2).
 const IdempotencyRetention LoggedTime = 10 * 60 * 1000
 
 // IdempotencyID is a hash of the caller, the key and the Idempotency-Key. Its last two bytes are the key's hash slot,

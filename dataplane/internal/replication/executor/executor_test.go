@@ -61,6 +61,8 @@ func (s memoryState) IsRetained(uint64) bool { return false }
 // Unfinished implements replica.State.
 func (s memoryState) Unfinished() []*entry.Entry { return nil }
 
+func (s memoryState) Anchor() entry.Anchor { return entry.Anchor{} }
+
 func (s memoryState) SetLoggedNow(entry.LoggedTime) {}
 
 func (s memoryState) Apply(entries []*entry.Entry) {

@@ -117,6 +117,10 @@ func (s *replicaSet) replicatedUpTo(durable uint64) (uint64, CommitWait) {
 }
 
 func (r *replica) maybeCommit() {
+	if r.role == Committing {
+		r.maybeEndPostponement()
+	}
+
 	upTo, wait := r.commitLimit()
 	if wait.Cause == WaitGrants {
 		r.hasBlockedEntries = true

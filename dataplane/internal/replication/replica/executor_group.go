@@ -53,9 +53,10 @@ func (t Time) Sub(u Time) time.Duration { return time.Duration(t - u) }
 // safe for concurrent use. Its owner passes the current clock reading with each input, and calls
 // TakeOutput after each batch of inputs.
 type ExecutorGroup struct {
-	cfg      Config
-	now      Time // the time of the latest input
-	schedule schedule
+	cfg          Config
+	now          Time // the time of the latest input
+	schedule     schedule
+	clusterClock clusterClock
 
 	nodeTable
 	mapState // changed by SetMap, Freeze and Fence
@@ -379,6 +380,9 @@ type Config struct {
 	// taken the operation back, and the group neither logs it nor responds. Reserve must not call the group.
 	// If it is nil, there is no limit.
 	Reserve func(Operation, Copies) bool
+	// ClusterTime returns the cluster time, the reading of this node's clock at that moment, and whether a majority of
+	// all servers confirms the time. It must not block. If it is nil, no time is ever confirmed (Q6).
+	ClusterTime func() (_ time.Time, at Time, isConfirmed bool)
 	// Host stores the states of the replicas, and receives their views.
 	Host Host
 }
@@ -419,6 +423,9 @@ func (c *Config) setDefaults() {
 	if c.DetectSlowNetwork == nil {
 		c.DetectSlowNetwork = NewSlowDetector(c.Self, c.Timings).Update
 	}
+	if c.ClusterTime == nil {
+		c.ClusterTime = func() (time.Time, Time, bool) { return time.Time{}, NoTime, false }
+	}
 
 	c.MaxAppendBytes = cmp.Or(c.MaxAppendBytes, defaultMaxAppendBytes)
 	c.MaxInflightBytes = cmp.Or(c.MaxInflightBytes, defaultMaxInflightBytes)
@@ -443,6 +450,8 @@ type State interface {
 	IdempotencyResult(id entry.IdempotencyID) (entry.IdempotencyResult, bool, error)
 	// Unfinished returns the locks and commit records: see entry.Unfinished. It reads no file.
 	Unfinished() []*entry.Entry
+	// Anchor returns the anchor of the last applied entry that has one.
+	Anchor() entry.Anchor
 	// NextExpiry returns a logged time before which no value expires, or entry.Never if no value has a
 	// TTL. Ticks call NextExpiry, so the call must be cheap.
 	NextExpiry() entry.LoggedTime

@@ -56,7 +56,7 @@ func (g *ExecutorGroup) sweepExpired(due []*replica) {
 }
 
 // timeEntryInterval is how often an idle partition with expiring values logs its time. If all its
-// copies restart, logged time falls back by at most this much (Q5).
+// copies restart without a confirmed cluster time, logged time falls back by at most this much (Q5, Q6).
 const timeEntryInterval = time.Minute
 
 // nextSweep returns the earliest time at which the sweep may find work for this primary, barring new input.

@@ -18,6 +18,7 @@ type testState struct {
 	unfinished  entry.Unfinished
 	applied     entry.Position
 	logged      entry.LoggedTime
+	anchor      entry.Anchor
 	loggedNow   entry.LoggedTime // for readers: about the current time
 	hash        uint64
 
@@ -34,8 +35,10 @@ func newTestState() *testState {
 
 func (s *testState) IdempotencyResult(id entry.IdempotencyID) (entry.IdempotencyResult, bool, error) {
 	r, ok := s.idempotency[id]
-	return r, ok && r.LoggedAt+entry.IdempotencyRetention > s.logged, nil
+	return r, ok && r.LoggedAt+entry.IdempotencyRetention > s.anchor.ResultTime(s.logged), nil
 }
+
+func (s *testState) Anchor() entry.Anchor { return s.anchor }
 
 func (s *testState) NextExpiry() (next entry.LoggedTime) {
 	for _, e := range s.values {
@@ -123,6 +126,9 @@ func (s *testState) Apply(entries []*entry.Entry) {
 		s.unfinished.Apply(e)
 		s.logged = e.LoggedAt
 		s.loggedNow = e.LoggedAt
+		if anchor, ok := e.Anchor(); ok {
+			s.anchor = anchor
+		}
 		if e.Idempotency != nil {
 			s.idempotency[e.Idempotency.ID] = entry.IdempotencyResult{
 				Fingerprint: e.Idempotency.Fingerprint, LoggedAt: e.LoggedAt, Result: e.Result(),

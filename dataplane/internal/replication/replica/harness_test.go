@@ -28,6 +28,13 @@ type cluster struct {
 	proposed         []partition.Change
 	overdue          []Overdue
 	snapshotRequests []SnapshotRequest
+	hasMajority      bool          // a majority confirms the cluster time
+	clockError       time.Duration // the cluster time is ahead by this much
+}
+
+// clusterTime implements Config.ClusterTime.
+func (c *cluster) clusterTime() (time.Time, Time, bool) {
+	return time.Unix(2e9, int64(c.now)).Add(c.clockError), c.now, c.hasMajority
 }
 
 type delivery struct {
@@ -113,7 +120,7 @@ func (n *testNode) start(earlierPromise time.Duration) {
 	n.view = nil
 	n.group = NewExecutorGroup(Config{
 		Self: n.self, StartedAt: n.c.now, EarlierPromise: earlierPromise,
-		Host: n,
+		Host: n, ClusterTime: n.c.clusterTime,
 	})
 
 	if len(n.disk) > 0 {

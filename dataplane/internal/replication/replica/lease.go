@@ -749,6 +749,9 @@ func (r *replica) receiveGrant(from Peer, c *Claim, logged time.Duration, since 
 		r.grantUntil = since.Add(min(c.Grant, r.group.cfg.Timings.Lease))
 		r.grantOrigin = r.group.now.Add(-logged)
 		r.grantHorizon = toLoggedTime(logged + r.group.promiseDuration(c.Grant))
+		if r.group.now < r.grantUntil { // a beacon that was delayed for longer does not tell the present time (Q6)
+			r.served = servedClock{origin: r.grantOrigin, isKnown: true}
+		}
 	}
 	r.publish()
 }

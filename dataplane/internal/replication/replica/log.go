@@ -22,6 +22,7 @@ import (
 //   - A key is dirty from before its entry can be acknowledged until its value is readable, so a secondary never serves
 //     a value that an acknowledged write has replaced (R1).
 //   - Logged time follows the entries and the monotonic clock, so no TTL depends on a node's wall clock (Q5).
+//     Only a takeover after an outage skips forward (anchor.go).
 
 // localData is the replica's log and state, on disk or on the way there.
 type localData struct {
@@ -33,6 +34,7 @@ type localData struct {
 	state        State // nil if this node stores no copy
 	log          window
 	clock        loggedClock
+	served       servedClock
 	appendedAt   Time // when this incarnation last appended an entry
 	diskTimer    stopwatch
 	dirtyKeys    *DirtyKeys // the keys of unapplied entries, for readers outside the executor
@@ -425,7 +427,7 @@ func (c *loggedClock) observeEntry(t entry.LoggedTime, now Time) {
 	}
 }
 
-// observeUpdate sets the clock to the time of a commit update, unless the update is older than the last entry.
+// observeUpdate sets the clock to the time of a commit update or a skip, unless that is older than the last entry.
 func (c *loggedClock) observeUpdate(t entry.LoggedTime, now Time) {
 	if t >= c.entry {
 		c.last = t

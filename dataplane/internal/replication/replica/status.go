@@ -172,6 +172,8 @@ const (
 	SlowNode
 	// HoldEnded means that a backup suspended a primary's commits for the duration Pause (B1).
 	HoldEnded
+	// TTLsPaused means that a new primary serves although it could not count an outage against its values' TTLs (Q6).
+	TTLsPaused
 )
 
 // Observation is something that a replica or its executor group has noticed. The host counts and logs it.
@@ -181,7 +183,7 @@ type Observation struct {
 	Sequence    uint64
 	HashCount   int              // HashesEqual, HashesDiffer: how many replicas replied
 	CorruptNode partition.NodeID // HashesDiffer: the replica to be replaced, if any
-	Reason      string           // CorruptReplica, LearnerPaused
+	Reason      string           // CorruptReplica, LearnerPaused, TTLsPaused
 	Sender      partition.NodeID // InvalidEntries
 	Learner     partition.NodeID // LearnerPaused
 	Pause       time.Duration    // LearnerPaused, HoldEnded

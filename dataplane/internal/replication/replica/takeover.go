@@ -17,7 +17,7 @@ import (
 //     crashed and no other replica is in sync, it waits for an eligible replica (one that was removed but has every
 //     acknowledged write), or until the coordinators accept its own log (T4, T5).
 //  3. Committing: it logs a no-op entry, which commits all earlier entries. It cannot tell which of them were
-//     acknowledged, so it keeps them all (T2, T3).
+//     acknowledged, so it keeps them all (T2, T3). After an outage, this entry also advances the logged time (Q6).
 //
 // Only the primary of the epoch just before may skip these steps, because no other primary can have come between (C6).
 
@@ -27,11 +27,14 @@ type takeover struct {
 	// have been released from their promises (L3).
 	tookOverAt   Time
 	noopSequence uint64 // the no-op entry that starts this primary's entries (T3)
+	// isSkipPostponed means that a second no-op entry must resume the logged time before anything commits (Q6).
+	isSkipPostponed bool
 
 	// These fields are used in the role Comparing.
 	logEnds      map[partition.NodeID]entry.Position // the replies to probes in this epoch
 	fetchingFrom partition.NodeID                    // the node whose newer log is being fetched, or noNode
 	fetchSentAt  Time
+	comparedAt   Time // when the comparison first ended, and the wait for the cluster time began (Q6)
 }
 
 // restartComparison forgets all replies, because they count only in their epoch.
@@ -150,7 +153,9 @@ func (r *replica) compareLogs() {
 			r.markCorrupt(partition.Diverged, "the log has lost entries since the coordinators accepted it")
 			return
 		}
-		r.startCommitting()
+		if !r.awaitsClusterTime() {
+			r.startCommitting()
+		}
 	case holder == noNode:
 		r.queueSend() // this repeats the probes
 	case holder != t.fetchingFrom:
@@ -252,9 +257,7 @@ func (r *replica) onFetchReply(from Peer, m *Message) {
 func (r *replica) startCommitting() {
 	r.role = Committing
 	r.newest = newestStateOf(&r.localData)
-	noop := &entry.Entry{Kind: entry.Noop}
-	r.appendOwnEntry(nil, noop)
-	r.takeover.noopSequence = noop.Sequence
+	r.logFirstNoop()
 
 	for _, pr := range r.progress {
 		if end, hasReplied := r.takeover.logEnds[pr.node]; hasReplied {
@@ -265,6 +268,12 @@ func (r *replica) startCommitting() {
 
 	r.retryQueues()
 	r.queueSend()
+}
+
+// logTakeoverNoop logs a no-op entry that must commit before the primary serves (T3).
+func (r *replica) logTakeoverNoop(noop *entry.Entry) {
+	r.appendOwnEntry(nil, noop)
+	r.takeover.noopSequence = noop.Sequence
 }
 
 // maybeVerify marks the log as verified once the disk holds the primary's whole log as of some moment in this

@@ -97,6 +97,9 @@ func (g *ExecutorGroup) Tick(now Time) {
 	if paused {
 		g.discountPause()
 	}
+	if g.now.Sub(g.clusterClock.checkedAt) >= clusterTimeInterval {
+		g.checkClusterTime()
+	}
 	g.updateSpeeds()
 	g.releaseDelayed()
 
@@ -200,7 +203,7 @@ func (r *replica) quiescentUntil() Time {
 		return NoTime // a change is in flight, or may be due
 	case len(r.transactions.byID) > 0 || len(r.turns) > 0 || len(r.attempts) >= maxRequestsInDoubt:
 		return NoTime // a tick may have to remove what requests have left behind
-	case r.hasBlockedEntries || r.committed < r.log.last().Sequence:
+	case r.hasBlockedEntries || r.committed < r.log.last().Sequence || r.isAnchorOutdated():
 		return NoTime
 	}
 

@@ -123,6 +123,11 @@ func (r *replica) logWrite(op *Operation, ef *effect) error {
 func (r *replica) appendOwnEntry(op *Operation, e *entry.Entry) {
 	r.assertMayCreate(e)
 
+	// The first value with a TTL must not be acknowledged before an anchor is on disk, or it could miss an outage (Q6).
+	if e.SetsExpiry() && r.canSetFirstAnchor() {
+		r.appendOwnEntry(nil, r.moveAnchor())
+	}
+
 	e.ClusterVersion = r.group.clusterVersion
 	position := entry.Position{Sequence: r.log.last().Sequence + 1, Epoch: r.conf.Epoch}
 	loggedAt := r.clock.advance(r.group.now)

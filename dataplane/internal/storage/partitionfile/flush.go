@@ -76,7 +76,7 @@ func (f *File) Write(flush *Flush, stepBytes int64) (nextExpiry entry.LoggedTime
 			return Never, err
 		}
 		if !p.stepMeta.IsUnfinished() {
-			f.dropForgottenFilters(p.stepMeta.LoggedTime)
+			f.dropForgottenFilters(p.stepMeta.resultTime())
 			return f.NextExpiry(ForFlush)
 		}
 		// The next step can reuse the freed pages once their readers have ended. A snapshot takes too long for that.
@@ -294,6 +294,7 @@ func (p *flushPlan) markUnfinished() error {
 	p.stepMeta = p.Meta
 	p.stepMeta.Applied = before.Applied
 	p.stepMeta.LoggedTime = before.LoggedTime
+	p.stepMeta.Anchor = before.Anchor
 	p.stepMeta.Hash = before.Hash
 	p.stepMeta.Unfinished = UnfinishedFlush{End: p.Meta.Applied, StatsBefore: before.Stats}
 

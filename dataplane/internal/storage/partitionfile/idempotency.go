@@ -153,7 +153,7 @@ func putIdempotency(w *bucketWriter, flush *Flush) error {
 		blocks++
 	}
 
-	return deleteForgottenRuns(w, flush.Meta.LoggedTime, blocks+maxForgottenBlocks)
+	return deleteForgottenRuns(w, flush.Meta.resultTime(), blocks+maxForgottenBlocks)
 }
 
 func putBlock(w *bucketWriter, key, stored []byte) error {

@@ -29,6 +29,7 @@ var metaKey = []byte("meta")
 //	sum          8        of the bucket twophase
 //	keys, bytes  uvarint each
 //	unfinished   uvarint  each: sequence, epoch, keys, bytes
+//	anchor       uvarint  each of its four fields, from cluster version 5 on
 //	checksum     4        of everything before it
 type Meta struct {
 	ClusterVersion partition.ClusterVersion // the cluster version of the file's format
@@ -38,6 +39,7 @@ type Meta struct {
 	Generation     uint64
 	Applied        entry.Position   // the last entry in the file
 	LoggedTime     entry.LoggedTime // the partition's logged time as of Applied
+	Anchor         entry.Anchor     // the partition's anchor as of Applied
 	Hash           uint64           // rolling hash of the entries up to Applied
 	WALEnd         uint64           // index of a batch that the WAL had reached
 	Stats          DataStats        // this package sets Stats, and ignores what the caller passes
@@ -126,8 +128,15 @@ func (m *Meta) walk(w *codec.Walker) (layout uint64) {
 	codec.Uint(w, &m.Unfinished.End.Epoch, "epoch of the unfinished flush")
 	m.Unfinished.StatsBefore.walk(w)
 	w.Check(!m.IsUnfinished() || m.Unfinished.End.Sequence > m.Applied.Sequence, "end of the unfinished flush")
+
+	if m.ClusterVersion >= entry.AnchorVersion {
+		m.Anchor.Walk(w)
+	}
 	return layout
 }
+
+// resultTime returns the logged time by which the file's idempotency results have expired.
+func (m *Meta) resultTime() entry.LoggedTime { return m.Anchor.ResultTime(m.LoggedTime) }
 
 func (s *DataStats) walk(w *codec.Walker) {
 	keys := uint64(s.Keys)

@@ -72,6 +72,7 @@ func (s *SnapshotReader) begin(lineage uint32) (err error) {
 			lineage:    lineage,
 			applied:    m.Applied,
 			loggedTime: m.LoggedTime,
+			anchor:     m.Anchor,
 			hash:       m.Hash,
 		},
 		sums:   m.sums,
@@ -112,6 +113,7 @@ func (s *SnapshotReader) readChunk() ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+		i.clusterVersion = s.clusterVersion
 		b = appendItem(b, &i)
 	}
 	if r := &s.items; !r.isAtBucketEnd() {

@@ -20,7 +20,7 @@ import (
 // Across all chunks, the items appear in this order:
 //
 //	itemHeader       once: partition uvarint, lineage 4, applied sequence uvarint, applied epoch uvarint,
-//	                 logged time uvarint, rolling hash 8
+//	                 logged time uvarint, rolling hash 8; from cluster version 5 on, the anchor
 //	itemTwoPhase     each lock and commit record: length uvarint, key; length uvarint, entry (two_phase.go)
 //	itemValue        each key: length uvarint, key; length uvarint, stored value (value.go)
 //	itemSession      each session: store ID 8; length uvarint, encoded session (results.go)
@@ -46,6 +46,7 @@ type snapshotHeader struct {
 	lineage    uint32
 	applied    entry.Position
 	loggedTime entry.LoggedTime
+	anchor     entry.Anchor
 	hash       uint64
 }
 
@@ -111,6 +112,9 @@ func (i *chunkItem) walk(w *codec.Walker) {
 		codec.Uint(w, &i.header.applied.Epoch, "epoch")
 		codec.Uint(w, &i.header.loggedTime, "logged time")
 		codec.Fixed64(w, &i.header.hash, "hash")
+		if i.clusterVersion >= entry.AnchorVersion {
+			i.header.anchor.Walk(w)
+		}
 	case itemValue, itemIdempotency, itemTwoPhase:
 		codec.Bytes(w, &i.key, "key")
 		w.Check(len(i.key) > 0, "key")

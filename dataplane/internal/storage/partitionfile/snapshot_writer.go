@@ -23,7 +23,7 @@ type SnapshotWriter struct {
 }
 
 // NewSnapshotWriter creates the file for a snapshot, in place of any file at the path. meta is the file's
-// meta record, except for ClusterVersion, LoggedTime, Hash and WALEnd.
+// meta record, except for ClusterVersion, LoggedTime, Anchor, Hash and WALEnd.
 func NewSnapshotWriter(path string, mapSize int64, meta Meta, pacer *Pacer) (*SnapshotWriter, error) {
 	b, err := newFileBuilder(path, mapSize, pacer)
 	if err != nil {
@@ -110,6 +110,7 @@ func (w *SnapshotWriter) addItem(i *chunkItem) error {
 func (w *SnapshotWriter) setHeader(got snapshotHeader, clusterVersion partition.ClusterVersion) error {
 	w.meta.ClusterVersion = clusterVersion
 	w.meta.LoggedTime = got.loggedTime
+	w.meta.Anchor = got.anchor
 	w.meta.Hash = got.hash
 	if w.OnClusterVersion != nil {
 		if err := w.OnClusterVersion(clusterVersion); err != nil {
