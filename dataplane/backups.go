@@ -80,6 +80,8 @@ type backupSource struct {
 
 func (s *backupSource) Now() time.Time { return s.cluster.clock.Now() }
 
+func (s *backupSource) MajorityTime() (time.Time, bool) { return s.cluster.clock.MajorityTime() }
+
 func (s *backupSource) RBACPolicy() access.Policy { return s.requests.RBACPolicy() }
 
 func (s *backupSource) SpareDiskBytes() int64 { return s.storage.DiskSpare() }
@@ -98,12 +100,12 @@ func (s *backupSource) Describe(context.Context) (backup.Cluster, error) {
 func (s *backupSource) Capture(
 	ctx context.Context, o capture.Options, write func(capture.Piece) error,
 ) (*capture.Result, error) {
-	o.Now = s.Now
+	o.Now = s.MajorityTime
 	return capture.Run(ctx, s.captures.Call, o, write)
 }
 
 func (s *backupSource) Follow(ctx context.Context, o capture.Options, f capture.Follower) error {
-	o.Now = s.Now
+	o.Now = s.MajorityTime
 	return capture.Follow(ctx, s.captures.Call, o, f)
 }
 

@@ -189,7 +189,7 @@ func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, cluster *adm
 	logs := newTextLog(t, slog.LevelWarn)
 	defer logs.Close()
 	m, err := c.repository().Create(ctx, source, backup.Options{
-		Name:      cmp.Or(c.Name, backup.NameOf(time.Now().Add(source.clockOffset))),
+		Name:      cmp.Or(c.Name, backup.NameOf(source.clock.At(time.Now()))),
 		Rate:      int64(c.Rate),
 		IsFull:    c.Full,
 		IsPartial: c.Partial,

@@ -24,6 +24,7 @@ type backupRestoreCommand struct {
 	To          *string     `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Restore the keys under this prefix instead of --prefix."`
 	Missing     bool        `env:"-" excludes:"overwrite" help:"With --prefix: restore only the keys that are missing, and leave existing keys unchanged."`
 	Overwrite   bool        `env:"-" help:"With --prefix: overwrite existing keys. Keys that are not in the backup are kept."`
+	KeepExpired bool        `env:"-" excludes:"follow,abort" help:"Also restore the keys that have expired since the backup. Every TTL then resumes where it stood in the backup."`
 	Partial     bool        `env:"-" help:"Accept a partial backup. The keys of its missing partitions are not restored."`
 	AllowWeaker bool        `env:"-" help:"Allow a cluster whose replication factor, min-in-sync or cluster version is lower than that of the original."`
 	Abort       bool        `env:"-" excludes:"partial,allow-weaker" help:"Abort a restore that cannot be completed. The cluster then serves the keys restored so far."`
@@ -121,7 +122,7 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 	switch {
 	case errors.Is(err, restore.ErrComplete):
 		text := fmt.Sprintf("The restore of backup %s is already complete. Later writes were left unchanged.", name)
-		return c.printResult(t, restoredJSON{written, job.Manifest.Time}, text)
+		return c.printResult(t, restoredJSON{Totals: written, Time: job.Manifest.Time}, text)
 	case errors.Is(err, restore.ErrRejected):
 		return exitError{err, exitPrecondition}
 	case isInvalidRequest(err):
@@ -132,7 +133,7 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 	case c.Prefix != nil && written.Keys == 0 && looksLikePattern(*c.Prefix):
 		return unmatchedPrefixError(*c.Prefix)
 	}
-	return c.printRestored(t, job.Manifest, written, kept, began)
+	return c.printRestored(t, job, written, kept, began)
 }
 
 // prepare checks that the backup is acceptable, and sets up its restore.
@@ -159,6 +160,7 @@ func (c *backupRestoreCommand) prepare(
 
 	job := newRestore(t, cluster, c.repository(), manifest)
 	job.AllowsWeaker = c.AllowWeaker
+	job.KeepsExpired = c.KeepExpired
 	job.Client.Servers = addresses
 	return job, nil
 }
@@ -260,13 +262,15 @@ func newPolicyRestore(t *terminal, cluster *admin.Client) restore.Policy {
 // restoredJSON is the result of a restore.
 type restoredJSON struct {
 	backup.Totals
-	Time time.Time `json:"time"` // the point in time
+	Expired int64     `json:"expired_keys"` // the keys that were dropped, because they have expired since
+	Time    time.Time `json:"time"`         // the point in time
 }
 
 // printRestored reports a successful restore. kept counts the keys that --missing left unchanged.
 func (c *backupRestoreCommand) printRestored(
-	t *terminal, point *backup.Manifest, written backup.Totals, kept int64, began time.Time,
+	t *terminal, job *restore.Restore, written backup.Totals, kept int64, began time.Time,
 ) error {
+	point := job.Manifest
 	origin := point.Name
 	if c.Name == "" || c.At.isSet() {
 		origin += " as of " + pointText(point.Time)
@@ -275,8 +279,19 @@ func (c *backupRestoreCommand) printRestored(
 		fmt.Fprintln(t.err, "A restore does not include the backup schedule. Set one with holdfast backup schedule set.")
 	}
 
+	if paused, reason := job.PausedKeys(); paused > 0 {
+		fmt.Fprintf(t.err, "Warning: %s may expire late, or may have expired already. "+
+			"The TTLs resume where they stood in the backup, because %v.\n", plural(int(paused), "key", "keys"), reason)
+	}
+	expired := job.ExpiredKeys()
+	dropped := ""
+	if expired > 0 {
+		dropped = fmt.Sprintf(" Dropped %s that expired after the backup; --keep-expired restores such keys.",
+			plural(int(expired), "key", "keys"))
+	}
+
 	restored := written.Keys - kept
-	if c.Prefix != nil && restored == 0 {
+	if c.Prefix != nil && restored == 0 && expired == 0 {
 		fmt.Fprintf(t.err, "The backup has nothing to restore under this prefix as of %s. "+
 			"If the keys were deleted before then, choose an earlier point with --at, or name an earlier backup; "+
 			"see holdfast events --kind deletion and holdfast backup list.\n", pointText(point.Time))
@@ -286,12 +301,13 @@ func (c *backupRestoreCommand) printRestored(
 	if !c.Missing {
 		text := fmt.Sprintf("Restored %s from backup %s, and verified the keys (%s).",
 			totalsText(written), origin, speed)
-		return c.printResult(t, restoredJSON{written, point.Time}, text)
+		return c.printResult(t, restoredJSON{written, expired, point.Time}, text+dropped)
 	}
 
 	text := fmt.Sprintf("Restored %s from backup %s, and kept the values of %s (%s).",
 		plural(int(restored), "missing key", "missing keys"), origin, plural(int(kept), "key", "keys"), speed)
-	return c.printResult(t, map[string]any{"keys": restored, "kept_keys": kept, "time": point.Time}, text)
+	result := map[string]any{"keys": restored, "kept_keys": kept, "expired_keys": expired, "time": point.Time}
+	return c.printResult(t, result, text+dropped)
 }
 
 // abort ends an unfinished restore. It does not read the backup, which may have been lost.

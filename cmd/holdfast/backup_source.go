@@ -20,9 +20,7 @@ type remoteSource struct {
 	cluster *admin.Client
 	nodes   []*admin.Server
 	current atomic.Int64 // the index of the node in use, which advances when a request fails
-	// clockOffset is how far the cluster time is ahead of this machine's clock. It counts whole seconds, so that the
-	// latency of its measurement does not disturb a correct clock.
-	clockOffset time.Duration
+	clock   backup.Clock
 }
 
 func newRemoteSource(ctx context.Context, cluster *admin.Client) (*remoteSource, error) {
@@ -32,11 +30,16 @@ func newRemoteSource(ctx context.Context, cluster *admin.Client) (*remoteSource,
 	}
 
 	s := &remoteSource{cluster: cluster, nodes: nodes}
-	metadata, err := s.fetchMetadata(ctx)
+	s.clock, err = backup.ReadClock(ctx, func() (time.Time, bool, error) {
+		metadata, err := s.fetchMetadata(ctx)
+		if err != nil {
+			return time.Time{}, false, err
+		}
+		return metadata.Cluster.Time, metadata.Cluster.IsTimeConfirmed, nil
+	})
 	if err != nil {
 		return nil, err
 	}
-	s.clockOffset = time.Until(clusterTime(&metadata.Cluster)).Truncate(time.Second)
 	return s, nil
 }
 
@@ -77,7 +80,8 @@ func (s *remoteSource) Capture(
 ) (*backup.CaptureResult, error) {
 	result, err := backup.Capture(ctx, s.send, options, write)
 	if err == nil {
-		result.Time = result.Time.Add(s.clockOffset)
+		result.Time = s.clock.At(result.Time)
+		result.IsTimeConfirmed = s.clock.IsConfirmed
 	}
 	return result, err
 }

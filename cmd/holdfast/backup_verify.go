@@ -253,6 +253,7 @@ func trialRestore(
 
 	job := newRestore(t, cluster, r, m)
 	job.AllowsWeaker = true // a single node may not reach the original replication factor
+	job.KeepsExpired = true // every key is compared
 	defer job.Close()
 	if window != nil && window.Files > 0 {
 		_, files, err := r.PlanRestore(ctx, window.To, m.Name)

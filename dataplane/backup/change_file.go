@@ -34,12 +34,13 @@ const (
 // Changes is an open change file. It is safe for concurrent use.
 type Changes struct {
 	ChangeFile
-	ClusterVersion partition.ClusterVersion
-	Points         []capture.Point // the state of each partition at the end of the file
-	Decisions      entry.Decisions // the commit records at Points
-	RBACPolicy     *access.Policy  // nil if the policy is unchanged; a file may also repeat an unchanged one
-	Interval       time.Duration   // the time between two files that the schedule asked for
-	Fence          string          // the partition.Switch for which this is a last point, or ""
+	ClusterVersion  partition.ClusterVersion
+	Points          []capture.Point // the state of each partition at the end of the file
+	Decisions       entry.Decisions // the commit records at Points
+	RBACPolicy      *access.Policy  // nil if the policy is unchanged; a file may also repeat an unchanged one
+	Interval        time.Duration   // the time between two files that the schedule asked for
+	Fence           string          // the partition.Switch for which this is a last point, or ""
+	IsTimeConfirmed bool            // see Manifest
 
 	blocks []Block
 	salt   [saltBytes]byte
@@ -74,6 +75,9 @@ func (c *Changes) walkDescription(w *codec.Walker, policy *[]byte) {
 	codec.Duration(w, &c.Interval, "interval")
 	codec.String(w, &c.Fence, "fence")
 	codec.Bytes(w, policy, "RBAC policy")
+	if c.ClusterVersion >= ConfirmedTimeVersion {
+		codec.Bool(w, &c.IsTimeConfirmed, "is time confirmed")
+	}
 
 	c.walkPoints(w)
 	for id := range partition.ID(len(c.Points)) {

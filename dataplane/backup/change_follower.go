@@ -125,6 +125,9 @@ func (f *changeFollower) describe(point *capture.Result) (Changes, error) {
 		c.From = positionOf(point.Points)
 	}
 	c.Time, err = nextPointTime(f.last.Time, point.Time)
+
+	// After the clocks have stepped back, the file's time is later than the confirmed one, which shortens no TTL.
+	c.IsTimeConfirmed = point.IsTimeConfirmed
 	return c, err
 }
 

@@ -73,6 +73,9 @@ type Manifest struct {
 	// Decisions are the commit records of transactions across partitions. They resolve the locks of all partitions,
 	// even if the partition that decided a transaction is damaged in the backup.
 	Decisions entry.Decisions `json:"commit_records,omitempty"`
+	// IsTimeConfirmed means that a majority of all servers had confirmed Time, so that a restore may drop the keys that
+	// have expired since. It is set from ConfirmedTimeVersion on.
+	IsTimeConfirmed bool `json:"time_confirmed,omitzero"`
 
 	key key // the key of the manifest and of all its blocks
 }

@@ -116,7 +116,7 @@ const restoreSources = "dataplane/backup/restore/"
 // delayedBatches makes a standby retry some batches whose first attempt takes effect seconds later. That alone is no
 // bug, but real faults cause it too rarely.
 var delayedBatches = edit(restoreSources+"batcher.go", "	b.bytes = 0\n", `	b.bytes = 0
-	if late := slices.Clone(operations); b.hasFailed != nil && time.Now().UnixMilli()%8 == 0 {
+	if late := buildBatch(operations); b.hasFailed != nil && time.Now().UnixMilli()%8 == 0 {
 		b.hasFailed.Store(true)
 		time.AfterFunc(2*time.Second, func() { _, _ = b.client.Batch(context.Background(), late) })
 	}

@@ -118,7 +118,6 @@ func (t *continuousTest) samplePoint(
 		args = append(args, "--prefix", "", "--to", prefix)
 	}
 
-	began := time.Now()
 	var chosen printedPoint
 	if err := target.RunJSON(ctx, &chosen, append(args, flags...)...); err != nil {
 		return t.explainFailedRestore(ctx, at, err)
@@ -130,7 +129,7 @@ func (t *continuousTest) samplePoint(
 	t.points = append(t.points, chosen.Time)
 
 	name := fmt.Sprintf("the point of %.3f s at %q", chosen.Time.Sub(t.start).Seconds(), prefix)
-	return t.addState(ctx, &restoredState{name: name, claimed: chosen.Time}, target, prefix, began)
+	return t.addState(ctx, &restoredState{name: name, claimed: chosen.Time}, target, prefix, chosen.Time)
 }
 
 // drawTime records the current windows, and returns the end of the newest window, or any time in any window.

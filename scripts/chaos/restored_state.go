@@ -36,7 +36,7 @@ type restoredState struct {
 	number   int64 // the highest number of the numberClient
 }
 
-// read lists the keys below a prefix. since is the earliest time at which their TTLs may have resumed.
+// read lists the keys below a prefix. Their TTLs have run since the given time, which is about that of the point.
 func (s *restoredState) read(ctx context.Context, from *client.Client, prefix string, since time.Time) (err error) {
 	s.page = history.Page{IsRestored: true}
 	s.accounts = ledger.State{}

@@ -38,15 +38,22 @@ type restoreFixture struct {
 
 // restore restores the backup, with a hook in place of the first step to a phase.
 func (s restoreFixture) restore(phase partition.RestorePhase, hook stepHook) error {
+	return s.run(s.newJob(), phase, hook)
+}
+
+func (s restoreFixture) newJob() *restore.Restore {
 	files, err := bucket.Open(s.dir)
 	must(s.t, err)
-	r := restore.Restore{
+	r := &restore.Restore{
 		Repository: backup.Repository{Bucket: files},
 		Client:     client.Config{Servers: []string{s.Nodes[0].HTTP}, Certificates: s.Client, Timeout: time.Minute},
 	}
 	r.Manifest, err = r.Repository.Open(s.t.Context(), "a")
 	must(s.t, err)
+	return r
+}
 
+func (s restoreFixture) run(r *restore.Restore, phase partition.RestorePhase, hook stepHook) error {
 	r.Step = func(ctx context.Context, step partition.RestoreStep) error {
 		send := func() error {
 			body, _ := json.Marshal(step)
@@ -64,7 +71,7 @@ func (s restoreFixture) restore(phase partition.RestorePhase, hook stepHook) err
 		return hook(send)
 	}
 
-	_, err = r.All(s.t.Context())
+	_, err := r.All(s.t.Context())
 	return err
 }
 

@@ -120,7 +120,8 @@ func (s *Server) describeNodes(m *partition.Map) mapjson.Nodes {
 func (s *Server) getCluster(w http.ResponseWriter, _ *http.Request) {
 	cluster := s.describeCluster(s.FSM.Map())
 	if clock := s.Commands.Clock; clock.IsConfirmed() {
-		cluster.Time = clock.Now().UTC()
+		cluster.Time, cluster.IsTimeConfirmed = clock.MajorityTime()
+		cluster.Time = cluster.Time.UTC()
 	}
 	writeJSON(w, cluster)
 }

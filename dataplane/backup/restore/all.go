@@ -29,6 +29,7 @@ type fullRestore struct {
 	user         *client.Client // an ordinary client, which may not access keys during the restore
 	restorer     *client.Client // a client that sends the restore's ID, and is therefore admitted
 	tags         []string       // by partition of the cluster: a hash tag, such as "{7}", that places a key there
+	isResumed    bool           // an earlier call may have written keys
 	written      backup.Totals
 }
 
@@ -37,6 +38,7 @@ type fullRestore struct {
 func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 	var written backup.Totals
 	err := r.withEmptyCluster(ctx, func(f *fullRestore, state partition.Restore) error {
+		f.isResumed = state.Phase == partition.RestoreWriting
 		err := f.writeAll(ctx, min(state.Partitions, len(r.Manifest.Partitions)))
 		written = f.written
 		if err != nil {
@@ -282,6 +284,9 @@ func (f *fullRestore) writeAll(ctx context.Context, first int) error {
 			return err
 		}
 	}
+	if err := f.measureAge(ctx, f.user); err != nil {
+		return err
+	}
 
 	all := newPasses(f.Restore, f.newBatcher())
 	complete, errKeys := f.writeAndVerifyKeys(ctx, all, first)
@@ -323,11 +328,12 @@ func (f *fullRestore) writeAll(ctx context.Context, first int) error {
 // writeAndVerifyKeys writes the keys of the partitions from first on, and verifies all keys. Even with an error, it
 // returns how many consecutive partitions, counted from partition 0, are completely written.
 func (f *fullRestore) writeAndVerifyKeys(ctx context.Context, all *passes, first int) (complete int, err error) {
-	began := time.Now()
-	p := resumePoint{run: f, complete: first, isDone: make([]bool, len(f.Manifest.Partitions)), recordedAt: began}
+	began := f.aging.ttlsCountFrom()
+	p := resumePoint{run: f, complete: first, isDone: make([]bool, len(f.Manifest.Partitions)), recordedAt: time.Now()}
 	err = all.run(ctx, stageKeys, first, func(ctx context.Context, b batcher, id partition.ID) error {
-		totals, err := f.writeKeys(ctx, b, id, selection{})
-		f.written.Add(totals)
+		t, err := f.writeKeys(ctx, b, id, selection{removesExpired: f.isResumed})
+		f.written.Add(t.Totals)
+		f.ttls.add(t)
 		if err != nil {
 			return err
 		}
@@ -337,7 +343,23 @@ func (f *fullRestore) writeAndVerifyKeys(ctx context.Context, all *passes, first
 	if err != nil {
 		return p.complete, err
 	}
-	return p.complete, f.verify(ctx, all, first, began)
+	if err := f.rewriteExpiring(ctx, all, first); err != nil {
+		return p.complete, err
+	}
+	return p.complete, f.verify(ctx, all, began)
+}
+
+// rewriteExpiring writes the keys with a TTL again in the partitions before end, which an earlier call has completed.
+// That call may have treated TTLs differently, because of KeepsExpired or for lack of a confirmed time.
+func (f *fullRestore) rewriteExpiring(ctx context.Context, all *passes, end int) error {
+	return all.run(ctx, stageTTLs, 0 /* first */, func(ctx context.Context, b batcher, id partition.ID) error {
+		if int(id) >= end {
+			return nil
+		}
+		t, err := f.writeKeys(ctx, b, id, selection{isOnlyExpiring: true, removesExpired: true})
+		f.ttls.add(t)
+		return err
+	})
 }
 
 // resumePoint tracks the partition at which an interrupted restore can continue, while the partitions finish in any

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -50,13 +51,28 @@ type batcher struct {
 	// hasFailed, if set, becomes true when an attempt fails. Its writes may take effect even after those of the retry.
 	hasFailed *atomic.Bool
 
-	operations []client.Op
+	operations []operation
 	bytes      int
 	results    int // how often restoreResult was called
 }
 
+// operation builds an operation of a batch for its next attempt.
+type operation func() client.Op
+
+func buildBatch(operations []operation) []client.Op {
+	batch := make([]client.Op, len(operations))
+	for i, build := range operations {
+		batch[i] = build()
+	}
+	return batch
+}
+
 // add adds an operation of the given size in bytes. If the operation does not fit, add first sends the batch.
 func (b *batcher) add(ctx context.Context, op client.Op, size int) error {
+	return b.addOperation(ctx, func() client.Op { return op }, size)
+}
+
+func (b *batcher) addOperation(ctx context.Context, op operation, size int) error {
 	if len(b.operations) == batchOperations || b.bytes+size > batchBytes {
 		if err := b.flush(ctx); err != nil {
 			return err
@@ -71,8 +87,8 @@ func (b *batcher) add(ctx context.Context, op client.Op, size int) error {
 	return nil
 }
 
-// put adds the operation that sets a key to a value from the backup.
-func (b *batcher) put(ctx context.Context, key string, v capture.Value) error {
+// put adds the operation that sets a key to a value from the backup, whose TTL a has already deducted from.
+func (b *batcher) put(ctx context.Context, key string, v capture.Value, a aging) error {
 	var options []client.Option
 	if contentType := v.Format.ContentType(); contentType != "" {
 		options = append(options, client.ContentType(contentType))
@@ -83,10 +99,17 @@ func (b *batcher) put(ctx context.Context, key string, v capture.Value) error {
 	if b.keepsValues {
 		options = append(options, client.IfAbsent())
 	}
-	if v.TTL > 0 {
-		options = append(options, client.TTL(v.TTL))
+	size := len(key) + len(v.Value)
+	if v.TTL == 0 {
+		return b.add(ctx, client.PutOp(key, v.Value, options...), size)
 	}
-	return b.add(ctx, client.PutOp(key, v.Value, options...), len(key)+len(v.Value))
+
+	// The TTL keeps running while the batch fills up, or waits for a retry.
+	value := bytes.Clone(v.Value)
+	ttl := v.TTL
+	return b.addOperation(ctx, func() client.Op {
+		return client.PutOp(key, value, append(slices.Clip(options), client.TTL(a.timeLeft(ttl)))...)
+	}, size)
 }
 
 // remove adds the operation that deletes a key.
@@ -122,7 +145,7 @@ func (b *batcher) flush(ctx context.Context) error {
 
 	for began := time.Now(); len(operations) > 0; {
 		attempt, cancel := context.WithTimeout(ctx, batchTimeout)
-		results, err := b.client.Batch(attempt, operations)
+		results, err := b.client.Batch(attempt, buildBatch(operations))
 		cancel()
 		b.countKept(results)
 
@@ -176,7 +199,7 @@ func (b *batcher) countKept(results []client.OpResult) {
 	}
 }
 
-func failedOperations(operations []client.Op, results []client.OpResult) (failed []client.Op) {
+func failedOperations(operations []operation, results []client.OpResult) (failed []operation) {
 	for i, r := range results {
 		if needsRetry(r) {
 			failed = append(failed, operations[i])

@@ -17,10 +17,6 @@ import (
 // ErrDiffers means that the contents of a cluster differ from those of a backup.
 var ErrDiffers = errors.New("the restored cluster differs from the backup")
 
-// unknownAge stands for the age of the values that an earlier run of the restore has written. It is so high that any
-// value with a TTL may have expired.
-const unknownAge = 100 * 365 * 24 * time.Hour
-
 // keyCounts counts the keys without and with a TTL.
 type keyCounts struct{ lasting, expiring int64 }
 
@@ -41,35 +37,29 @@ func (r *Restore) compareKeys(
 		return nil
 	}
 
-	_, err = r.read(ctx, id, s, func(key string, v capture.Value) error {
-		if v.TTL == 0 {
-			counts.lasting++
-		} else {
-			counts.expiring++
-		}
+	t, err := r.read(ctx, id, s, func(key string, v capture.Value) error {
 		v.Key = []byte(key)
 		v.Value = bytes.Clone(v.Value)
 		want = append(want, v)
 		return b.add(ctx, client.GetOp(key), len(key)+len(v.Value))
-	})
+	}, nil /* visitExpired */)
 	if err != nil {
 		return counts, err
 	}
+
+	// A key that has expired since it was written may still be listed.
+	counts = keyCounts{lasting: t.Keys - t.expiring, expiring: t.expiring + t.expired}
 	return counts, b.flush(ctx)
 }
 
 // verify compares the value, format and TTL of each key with the cluster, and then checks that the cluster has no other
 // keys. It rewrites a partition that differs, because a retried command would skip that partition as already written.
 //
-// This run of the restore has written the partitions from firstWritten on, and none of them before the time began,
-// which bounds how much of their TTLs has elapsed. An earlier run has written the others, at an unknown time.
-func (f *fullRestore) verify(ctx context.Context, p *passes, firstWritten int, began time.Time) error {
+// This run of the restore has written all keys with a TTL, and none of those TTLs counts from before the time began.
+func (f *fullRestore) verify(ctx context.Context, p *passes, began time.Time) error {
 	var lasting, expiring atomic.Int64
 	err := p.run(ctx, stageVerification, 0 /* first */, func(ctx context.Context, b batcher, id partition.ID) error {
 		compare := func(got *client.Value, want capture.Value) error {
-			if int(id) < firstWritten {
-				return compareValue(got, want, unknownAge)
-			}
 			return compareValue(got, want, time.Since(began))
 		}
 		counts, err := f.compareOrRewrite(ctx, b, id, compare)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -47,6 +48,7 @@ type follower struct {
 	reader       *chainReader // the reader of the last round, or nil
 	gapCheckedAt time.Time
 	busyAt       time.Time // when the assignment began, or a round last brought new entries
+	pauseReason  error     // the last aging.pauseReason, so that only a change is logged
 }
 
 // run takes steps until one fails.
@@ -271,7 +273,11 @@ func (f *follower) applyRound(ctx context.Context, pending []backup.ChangeFile, 
 		f.progress.Target = pointOf(reader.at)
 	}
 	f.progress.Newest = newest.Time.UnixMilli()
-	if err := f.write(ctx, func(b batcher) error { return f.writeChanges(ctx, b, changes) }); err != nil {
+	a, err := f.measureAge(ctx, newest.Time, newest.IsTimeConfirmed)
+	if err != nil {
+		return err
+	}
+	if err := f.write(ctx, func(b batcher) error { return f.writeChanges(ctx, b, changes, a) }); err != nil {
 		return err
 	}
 
@@ -281,6 +287,25 @@ func (f *follower) applyRound(ctx context.Context, pending []backup.ChangeFile, 
 	f.notePoint(reader)
 	f.reader = reader
 	return f.record(ctx, "" /* newRestoreID */)
+}
+
+// measureAge prepares the deduction of a point's age from its TTLs. From then on they run by the standby's own clock,
+// so a promotion serves no value that has expired.
+func (f *follower) measureAge(ctx context.Context, point time.Time, isConfirmed bool) (aging, error) {
+	a, err := newAging(ctx, point, isConfirmed, func() (time.Time, bool, error) {
+		now, isConfirmed := f.standby.Node.MajorityTime()
+		return now, isConfirmed, nil
+	})
+	if err != nil {
+		return aging{}, err
+	}
+
+	if a.pauseReason != nil && !errors.Is(a.pauseReason, f.pauseReason) {
+		f.standby.Log.Warn("standby cannot deduct its lag from TTLs; values may expire late",
+			slog.Any("err", a.pauseReason))
+	}
+	f.pauseReason = a.pauseReason
+	return a, nil
 }
 
 // joinFiles appends to the files that a new reader rereads those of a round. If two nodes of the source have written at

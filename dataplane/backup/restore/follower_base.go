@@ -192,6 +192,12 @@ func (f *follower) writeBase(ctx context.Context, base *backup.Manifest, reader 
 	}
 	r := &Restore{Repository: f.repository, Manifest: new(*base)}
 	r.Manifest.Time = newest.Time
+	if isBase := newest.Time.Equal(base.Time); !isBase {
+		r.Manifest.IsTimeConfirmed = newest.IsTimeConfirmed
+	}
+	if r.aging, err = f.measureAge(ctx, r.Manifest.Time, r.Manifest.IsTimeConfirmed); err != nil {
+		return err
+	}
 	r.changes = newChangeSet(newest.Points, f.standby.TempDir, f.standby.BufferBytes)
 
 	for f.progress.Partitions < len(base.Partitions) {

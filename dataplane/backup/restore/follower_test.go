@@ -141,6 +141,8 @@ func newModelStandby(t *testing.T, seed uint64) *modelStandby {
 func (*modelStandby) Self() partition.NodeID                { return "n1" }
 func (*modelStandby) WaitMap(context.Context, uint64) error { return nil }
 
+func (*modelStandby) MajorityTime() (time.Time, bool) { return time.Now(), true }
+
 func (s *modelStandby) Map() *partition.Map {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -52,14 +52,14 @@ func (f *follower) checkOwnsRestore(context.Context) error {
 }
 
 // writeChanges writes a set. Each batch spans several of the source's partitions, because most have few changes.
-func (f *follower) writeChanges(ctx context.Context, template batcher, changes *changeSet) error {
+func (f *follower) writeChanges(ctx context.Context, template batcher, changes *changeSet, a aging) error {
 	tags := hashTags(len(f.cluster.Partitions))
 	group, running := errgroup.WithContext(ctx)
 	for first := range partition.ID(parallelBatches) {
 		group.Go(func() error {
 			b := template
 			for id := first; int(id) < len(changes.now); id += parallelBatches {
-				if err := addChanges(running, &b, changes, id, tags); err != nil {
+				if err := addChanges(running, &b, changes, id, tags, a); err != nil {
 					return err
 				}
 			}
@@ -69,7 +69,14 @@ func (f *follower) writeChanges(ctx context.Context, template batcher, changes *
 	return group.Wait()
 }
 
-func addChanges(ctx context.Context, b *batcher, changes *changeSet, id partition.ID, tags []string) error {
+func addChanges(ctx context.Context, b *batcher, changes *changeSet, id partition.ID, tags []string, a aging) error {
+	write := func(v capture.Value) error {
+		if hasExpired := a.deduct(&v); hasExpired {
+			return b.remove(ctx, string(v.Key)) // the standby may have an earlier value
+		}
+		return b.put(ctx, string(v.Key), v, a)
+	}
+
 	for r, err := range changes.sorter.all(int(id)) {
 		if err != nil {
 			return err
@@ -77,7 +84,7 @@ func addChanges(ctx context.Context, b *batcher, changes *changeSet, id partitio
 		if r.isDeletion() {
 			err = b.remove(ctx, r.key)
 		} else {
-			err = r.visitValue(func(v capture.Value) error { return b.put(ctx, r.key, v) })
+			err = r.visitValue(write)
 		}
 		if err != nil {
 			return err

@@ -14,6 +14,7 @@ import (
 // The stages of a restore, as Progress names them.
 const (
 	stageKeys         = "Writing keys"
+	stageTTLs         = "Updating the TTLs of earlier keys"
 	stageVerification = "Verifying keys"
 	stageCount        = "Counting keys"
 	stageResults      = "Writing results of Idempotency-Keys"

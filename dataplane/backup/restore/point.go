@@ -185,6 +185,7 @@ func (r *Restore) AddChanges(ctx context.Context, files []backup.ChangeFile, pre
 	point := *r.Manifest
 	point.ID += timeSeparator + reader.at.Time.UTC().Format(backup.TimeLayout)
 	point.Time = reader.at.Time
+	point.IsTimeConfirmed = last.IsTimeConfirmed
 	point.ClusterVersionMark = max(point.ClusterVersion, last.ClusterVersion).Mark()
 	if reader.policy != nil {
 		point.RBACPolicy = *reader.policy

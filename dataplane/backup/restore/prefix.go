@@ -25,8 +25,8 @@ const (
 )
 
 // Prefix restores the keys that begin with prefix into a cluster that is serving clients, replacing the prefix with
-// to. It never deletes a key. selected counts the matching keys in the backup, and kept counts those that were not
-// written because they already had a value.
+// to. It never deletes a key. selected counts the unexpired matching keys in the backup, and kept counts those that
+// were not written because they already had a value.
 //
 // At the end, Prefix checks that each key exists. It skips this check with KeepExisting, because clients are using
 // those keys: some expire or are deleted in the meantime, and a retry would bring them back.
@@ -52,13 +52,18 @@ func (r *Restore) Prefix(
 		}
 	}
 
+	if err := r.measureAge(ctx, c); err != nil {
+		return backup.Totals{}, 0, err
+	}
+
 	s := selection{prefix: prefix, to: to}
-	began := time.Now()
+	began := r.aging.ttlsCountFrom()
 	var keptKeys atomic.Int64
 	p := newPasses(r, batcher{client: c, keepsValues: existing != OverwriteExisting, kept: &keptKeys})
 	err = p.run(ctx, stageKeys, 0 /* first */, func(ctx context.Context, b batcher, id partition.ID) error {
-		totals, err := r.writeKeys(ctx, b, id, s)
-		selected.Add(totals)
+		t, err := r.writeKeys(ctx, b, id, s)
+		selected.Add(t.Totals)
+		r.ttls.add(t)
 		return err
 	})
 	kept = keptKeys.Load()

@@ -40,8 +40,12 @@ type Restore struct {
 	// AllowsWeaker permits a restore into a cluster whose cluster version is lower than the backup's. For All, it also
 	// permits a lower replication factor or min-in-sync.
 	AllowsWeaker bool
+	// KeepsExpired gives each key the TTL that it had left at the point in time, even if it has expired since.
+	KeepsExpired bool
 
 	changes *changeSet // what has changed since the backup, or nil
+	aging   aging
+	ttls    ttlCounts
 }
 
 // checkClusterVersion rejects a cluster whose nodes may misread the backup's values.
@@ -83,15 +87,28 @@ func checkEmpty(ctx context.Context, c *client.Client, prefix string) error {
 type selection struct {
 	prefix string // only keys with this prefix are restored
 	to     string // this text replaces the prefix in the restored keys
+
+	// These fields are for keys that an earlier run of the restore may have written, perhaps with other TTLs.
+	isOnlyExpiring bool // writeKeys skips the keys without a TTL
+	removesExpired bool // writeKeys deletes the keys that have expired
 }
 
-// read passes the selected values of a partition to visit, with their new keys. It returns their totals.
+// tally counts the selected keys of a partition.
+type tally struct {
+	backup.Totals       // the keys that have not expired
+	expiring      int64 // those of them that have a TTL
+	expired       int64
+}
+
+// read passes the selected values of a partition to visit, with their new keys. Their TTLs count from
+// aging.ttlsCountFrom. The keys of values that have expired go to visitExpired instead, which may be nil.
 func (r *Restore) read(
-	ctx context.Context, id partition.ID, s selection, visit func(key string, v capture.Value) error,
-) (totals backup.Totals, err error) {
+	ctx context.Context, id partition.ID, s selection,
+	visit func(key string, v capture.Value) error, visitExpired func(key string) error,
+) (t tally, err error) {
 	prefix := []byte(s.prefix)
 	if only, isInOne := partition.OfPrefix(prefix, len(r.Manifest.Partitions)); isInOne && id != only {
-		return totals, nil // a hash tag in the prefix confines the keys to another partition
+		return t, nil // a hash tag in the prefix confines the keys to another partition
 	}
 
 	err = r.visitValues(ctx, id, func(v capture.Value) error {
@@ -99,21 +116,45 @@ func (r *Restore) read(
 		if !isWanted {
 			return nil
 		}
-		totals.Keys++
-		totals.Bytes += int64(len(v.Key) + len(v.Value))
-		return visit(s.to+string(rest), v)
+
+		key := s.to + string(rest)
+		if hasExpired := r.aging.deduct(&v); hasExpired {
+			t.expired++
+			if visitExpired == nil {
+				return nil
+			}
+			return visitExpired(key)
+		}
+
+		t.Keys++
+		t.Bytes += int64(len(v.Key) + len(v.Value))
+		if v.TTL > 0 {
+			t.expiring++
+		}
+		return visit(key, v)
 	})
-	return totals, err
+	return t, err
 }
 
-// writeKeys writes the selected keys of one of the backup's partitions. It returns their totals once it has read them
+// writeKeys writes the selected keys of one of the backup's partitions. It returns their tally once it has read them
 // all, even if the last batch then fails.
-func (r *Restore) writeKeys(ctx context.Context, b batcher, id partition.ID, s selection) (backup.Totals, error) {
-	totals, err := r.read(ctx, id, s, func(key string, v capture.Value) error { return b.put(ctx, key, v) })
-	if err != nil {
-		return backup.Totals{}, err
+func (r *Restore) writeKeys(ctx context.Context, b batcher, id partition.ID, s selection) (tally, error) {
+	put := func(key string, v capture.Value) error {
+		if v.TTL == 0 && s.isOnlyExpiring {
+			return nil
+		}
+		return b.put(ctx, key, v, r.aging)
 	}
-	return totals, b.flush(ctx)
+	var remove func(key string) error
+	if s.removesExpired {
+		remove = func(key string) error { return b.remove(ctx, key) }
+	}
+
+	t, err := r.read(ctx, id, s, put, remove)
+	if err != nil {
+		return tally{}, err
+	}
+	return t, b.flush(ctx)
 }
 
 // clockMargin is subtracted from a backup's age, so that no result is dropped early if this machine's clock is ahead.

@@ -72,7 +72,7 @@ func TestPassContinuesAfterDamageAndShowsProgress(t *testing.T) {
 		}, batcher{})
 
 		err := p.run(t.Context(), stageKeys, 0 /* first */, func(ctx context.Context, b batcher, id partition.ID) error {
-			b.put(ctx, "k", capture.Value{})
+			b.put(ctx, "k", capture.Value{}, aging{})
 			if id == 5 {
 				<-time.After(progressInterval + time.Second)
 			}
@@ -137,7 +137,7 @@ func TestValueOfClientIsKept(t *testing.T) {
 	defer c.Close()
 
 	b := batcher{client: c, keepsValues: true}
-	if err := b.put(t.Context(), "k", capture.Value{}); err != nil {
+	if err := b.put(t.Context(), "k", capture.Value{}, aging{}); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.flush(t.Context()); err != nil || isOverwritten.Load() {
@@ -242,7 +242,7 @@ func TestRestoredKeyIsNotWrittenAgain(t *testing.T) {
 
 	b := batcher{client: c}
 	err = errors.Join(
-		b.put(t.Context(), "a", capture.Value{}), b.put(t.Context(), "b", capture.Value{}), b.flush(t.Context()))
+		b.put(t.Context(), "a", capture.Value{}, aging{}), b.put(t.Context(), "b", capture.Value{}, aging{}), b.flush(t.Context()))
 	if err != nil || len(written) != 3 {
 		t.Errorf("got %v after %d writes, want 3 writes", err, len(written))
 	}
@@ -270,7 +270,7 @@ func TestBatchOfEndedRestoreIsNotRetried(t *testing.T) {
 	}
 	defer c.Close()
 	b := batcher{client: c, checkRetry: func(context.Context) error { return ErrComplete }}
-	if err := errors.Join(b.put(t.Context(), "a", capture.Value{}), b.flush(t.Context())); !errors.Is(err, ErrComplete) {
+	if err := errors.Join(b.put(t.Context(), "a", capture.Value{}, aging{}), b.flush(t.Context())); !errors.Is(err, ErrComplete) {
 		t.Errorf("got %v, want %v", err, ErrComplete)
 	}
 }

@@ -29,6 +29,8 @@ type Node interface {
 	Self() partition.NodeID
 	// Map returns the newest map, or nil if the node must not serve.
 	Map() *partition.Map
+	// MajorityTime returns the cluster time, and whether a majority of all servers confirms it.
+	MajorityTime() (time.Time, bool)
 	// WaitMap waits for a map with a higher version.
 	WaitMap(ctx context.Context, after uint64) error
 	// RecordStandby sends a report to the coordinators, and waits for the map that contains it.

@@ -51,7 +51,8 @@ func (g *Gateway) getCluster(w http.ResponseWriter, _ *http.Request) {
 	if m := g.requireMap(w); m != nil {
 		cluster := g.cluster(m)
 		if clock := g.requests.ClusterClock; clock.IsConfirmed() {
-			cluster.Time = clock.Now().UTC()
+			cluster.Time, cluster.IsTimeConfirmed = clock.MajorityTime()
+			cluster.Time = cluster.Time.UTC()
 		}
 		writeJSON(w, cluster)
 	}

@@ -63,7 +63,7 @@ type Options struct {
 	BufferBytes int
 	// Now, if set, is the clock of Result.Time, by which a restore will choose among points. A hold is then repeated
 	// if the caller was paused before it could read the clock.
-	Now func() time.Time
+	Now func() (_ time.Time, isConfirmed bool)
 }
 
 // These constants bound Options.BufferBytes. Without a buffer, each partition would yield thousands of tiny pieces.
@@ -81,9 +81,9 @@ func (o *Options) Scale(limit int) int {
 	return limit * bufferBytes / MaxBufferBytes
 }
 
-func (o *Options) now() time.Time {
+func (o *Options) now() (_ time.Time, isConfirmed bool) {
 	if o.Now == nil {
-		return time.Now()
+		return time.Now(), false
 	}
 	return o.Now()
 }
@@ -92,7 +92,9 @@ func (o *Options) now() time.Time {
 type Result struct {
 	ClusterID string
 	Time      time.Time // the point in time, read just after the hold
-	Points    []Point   // by partition
+	// IsTimeConfirmed means that a majority of all servers has confirmed Time as the cluster time.
+	IsTimeConfirmed bool
+	Points          []Point // by partition
 	// Decisions contains the commit records at the point in time. Decode needs them for each partition.
 	Decisions entry.Decisions
 	// Continues reports for each partition whether both lists of pieces begin with those of Options.Previous. In that

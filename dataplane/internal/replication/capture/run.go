@@ -57,12 +57,13 @@ type run struct {
 	pollState
 
 	// The point in time comes from a hold: a brief interval in which no primary commits.
-	points      []Point         // the point in time, by partition, or nil while there is no valid one
-	decisions   entry.Decisions // the commit records at points
-	heldAt      time.Time
-	pointTime   time.Time // like heldAt, but by Options.Now
-	failedHolds int       // consecutive failures
-	nextHoldAt  time.Time
+	points          []Point         // the point in time, by partition, or nil while there is no valid one
+	decisions       entry.Decisions // the commit records at points
+	heldAt          time.Time
+	pointTime       time.Time // like heldAt, but by Options.Now
+	isTimeConfirmed bool
+	failedHolds     int // consecutive failures
+	nextHoldAt      time.Time
 }
 
 // hasPointInTime reports whether the run is in its last phase, in which a hold has succeeded and the copies read the
@@ -139,12 +140,13 @@ func (r *run) loop() {
 
 func (r *run) result() *Result {
 	result := &Result{
-		ClusterID: r.cluster,
-		Time:      r.pointTime,
-		Points:    r.points,
-		Decisions: r.decisions,
-		Skipped:   r.skipped,
-		Continues: make([]bool, len(r.copies)),
+		ClusterID:       r.cluster,
+		Time:            r.pointTime,
+		IsTimeConfirmed: r.isTimeConfirmed,
+		Points:          r.points,
+		Decisions:       r.decisions,
+		Skipped:         r.skipped,
+		Continues:       make([]bool, len(r.copies)),
 	}
 	for i := range r.copies {
 		result.Continues[i] = r.copies[i].continues
@@ -329,7 +331,7 @@ func (r *run) hold() {
 		return
 	}
 
-	r.pointTime = r.now()
+	r.pointTime, r.isTimeConfirmed = r.now()
 	if took := time.Since(began); r.Now != nil && took > maxTimeError {
 		r.failHold(fmt.Errorf("the attempt took %v, so the time of its point is uncertain", took))
 		return
