@@ -165,9 +165,11 @@ func (t *faultsTest) run(ctx context.Context) error {
 	if !t.only.isLong { // large values would change the disks' free space, and cause failovers on a busy machine
 		t.workload.LargeOneIn = f.Large
 	}
+	if f.Rented || t.hasUncheckedKeys {
+		t.workload.UncheckedUpTo = ballastEnd
+	}
 	if f.Rented {
 		t.workload.ValueSize = coldValueSize
-		t.workload.UncheckedUpTo = ballastEnd
 		t.cold = &coldReads{sums: map[string]float64{}}
 	}
 	if f.Tellers > 0 && !t.only.isLong {

@@ -46,12 +46,13 @@ type nemesis struct {
 	start    time.Time
 	random   *rand.Rand
 
-	awaitRecovery func(context.Context) error // the function returns when the cluster has recovered from all faults
-	longestPause  time.Duration
-	newBinary     string // the binary for commands, if the cluster begins with an older one
-	isEphemeral   bool   // the coordinators remove absent nodes, which then exit
-	power         powerLosses
-	damaged       []*cluster.Member // processes with damaged files
+	awaitRecovery    func(context.Context) error // the function returns when the cluster has recovered from all faults
+	longestPause     time.Duration
+	newBinary        string // the binary for commands, if the cluster begins with an older one
+	hasUncheckedKeys bool   // keys that the history lacks sort before ballastEnd
+	isEphemeral      bool   // the coordinators remove absent nodes, which then exit
+	power            powerLosses
+	damaged          []*cluster.Member // processes with damaged files
 
 	// An upgrade may begin with a release that promises Redis clients less: see the fields of workload.Workload.
 	unordered       sync.Map // its keys are the members that may run such a release

@@ -25,10 +25,11 @@ func init() { partition.EnableTrialClusterVersion() }
 
 type upgradeCommand struct {
 	faultsCommand
-	Old    string `type:"existingfile" help:"The binary that the cluster begins with; -binary is then the new one. Default: from -binary to a build with the tag nextclusterversion."`
-	Rounds int    `default:"1" help:"Rolling upgrades and rollbacks, before the upgrade that is finished."`
-	Faults bool   `help:"Inject random faults between the restarts, and stop some processes with kill -9. Without this flag, no request may fail."`
-	Types  bool   `help:"Check Redis collections and databases, in place of lists, watches and backups: their checks reject keys that the history lacks."`
+	Old        string `type:"existingfile" help:"The binary that the cluster begins with; -binary is then the new one. Default: from -binary to a build with the tag nextclusterversion."`
+	Rounds     int    `default:"1" help:"Rolling upgrades and rollbacks, before the upgrade that is finished."`
+	Faults     bool   `help:"Inject random faults between the restarts, and stop some processes with kill -9. Without this flag, no request may fail."`
+	Types      bool   `help:"Check Redis collections and databases, in place of lists, watches and backups: their checks reject keys that the history lacks."`
+	Continuous bool   `default:"true" negatable:"" help:"Keep a continuous backup and long TTLs throughout, and restore them in the end. -types and -secure turn this off."`
 }
 
 // Run runs one trial, or one for each bug.
@@ -44,6 +45,7 @@ func (c *upgradeCommand) Run(ctx context.Context) error {
 		c.Watches = 0
 		c.Backups = 0
 	}
+	c.Continuous = c.Continuous && !c.Types && !c.Secure
 	if !c.Faults {
 		c.Network = "none"
 		c.Grey = false
@@ -60,6 +62,7 @@ func (c *upgradeCommand) Run(ctx context.Context) error {
 				return nil, err
 			}
 			n.newBinary = u.new.path
+			n.hasUncheckedKeys = c.Continuous
 			test, err := prepare(n, o)
 			return func(ctx context.Context) error {
 				u.nemesis = n
@@ -86,6 +89,7 @@ type upgrade struct {
 	*nemesis
 	flags    *upgradeCommand
 	old, new binary
+	sessions []session
 }
 
 // findBinaries builds the new binary if necessary, and makes the cluster begin with the old one.
@@ -140,11 +144,17 @@ func (u *upgrade) run(ctx context.Context) error {
 	if err := u.runRedis(ctx, redisWrites); err != nil {
 		return err
 	}
+	if err := u.startBackup(ctx); err != nil {
+		return err
+	}
 	for _, p := range append(slices.Repeat([]*binary{&u.new, &u.old}, u.flags.Rounds), &u.new) {
 		if err := u.roll(ctx, p, u.old.clusterVersion); err != nil {
 			return err
 		}
 		if err := u.runRedis(ctx, redisReads); err != nil {
+			return err
+		}
+		if err := u.checkBackup(ctx, p); err != nil {
 			return err
 		}
 	}
@@ -160,6 +170,9 @@ func (u *upgrade) run(ctx context.Context) error {
 		if err := u.checkOldIsRejected(ctx); err != nil {
 			return err
 		}
+	}
+	if err := u.checkRestore(ctx); err != nil {
+		return err
 	}
 	if u.flags.Faults {
 		return nil
