@@ -4,7 +4,7 @@
 //	client, err := cluster.Join(ctx, cluster.Config{Storage: storage, ...})
 //
 // Every write is synced, so no acknowledged write is lost even if all servers lose power at once. bbolt commits one
-// transaction at a time with two syncs, which limits the write rate of the whole server.
+// transaction at a time with two syncs, so the writes that arrive during a commit share the next one.
 //
 // Later releases stay compatible with this package: see docs/reference/compatibility.md.
 package boltstorage
@@ -14,36 +14,70 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 )
 
 // Storage implements cluster.Storage with one bucket for each partition. It is safe for concurrent use.
-type Storage struct{ db *bbolt.DB }
+type Storage struct {
+	db         *bbolt.DB
+	committing sync.Mutex // held during a commit of Apply
+
+	mu   sync.Mutex // guards next
+	next *commit    // the commit that writes can still join, or nil
+}
+
+// commit is a transaction that several calls of Apply share.
+type commit struct {
+	writes []write
+	done   chan struct{}
+	err    error // set before done is closed
+}
+
+// write is a call of Apply.
+type write struct {
+	partition string
+	changes   []cluster.Change
+}
 
 // Open opens the file store.db in a directory, and creates both if they do not exist. It fails after a second if
-// another process has the file open.
+// another process has the file open. If the last process did not call Close, Open reads the whole file.
 func Open(dir string) (*Storage, error) {
 	if err := datadir.MakeDir(dir); err != nil {
 		return nil, fmt.Errorf("create the directory of the storage: %w", err)
 	}
 
-	db, err := bbolt.Open(filepath.Join(dir, "store.db"), 0o600, &bbolt.Options{Timeout: time.Second})
+	// A dropped partition leaves many free pages. By default, every commit would sort and write the list of them all:
+	// 536 KiB after a drop of 256 MiB.
+	options := &bbolt.Options{Timeout: time.Second, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}
+	db, err := bbolt.Open(filepath.Join(dir, "store.db"), 0o600, options)
 	if err != nil {
 		return nil, fmt.Errorf("open %s, which no other process may use: %w", dir, err)
 	}
 	if err := datadir.SyncDir(dir); err != nil { // bbolt does not make the name of a new file durable
 		return nil, errors.Join(err, db.Close())
 	}
-	return &Storage{db}, nil
+	return &Storage{db: db}, nil
 }
 
 // Close closes the file. Call it after Client.Leave or Client.Close has returned.
-func (s *Storage) Close() error { return s.db.Close() }
+func (s *Storage) Close() error {
+	// The last commit stores the list of free pages, so that the next Open need not search the file for them.
+	err := s.db.Update(func(*bbolt.Tx) error {
+		s.db.NoFreelistSync = false
+		return nil
+	})
+	if errors.Is(err, bolterrors.ErrDatabaseNotOpen) {
+		return nil
+	}
+	return errors.Join(err, s.db.Close())
+}
 
 // Get implements cluster.Storage.
 func (s *Storage) Get(partition, key string) (value []byte, found bool, err error) {
@@ -57,26 +91,61 @@ func (s *Storage) Get(partition, key string) (value []byte, found bool, err erro
 	return value, found, err
 }
 
-// Apply implements cluster.Storage.
+// Apply implements cluster.Storage. Unlike bbolt's Batch, it has no timer, so a single writer never waits.
 func (s *Storage) Apply(partition string, changes []cluster.Change) error {
-	return s.db.Update(func(tx *bbolt.Tx) error {
-		b, err := tx.CreateBucketIfNotExists([]byte(partition))
-		if err != nil {
-			return err
-		}
+	s.mu.Lock()
+	isFirst := s.next == nil
+	if isFirst {
+		s.next = &commit{done: make(chan struct{})}
+	}
+	c := s.next
+	c.writes = append(c.writes, write{partition, changes})
+	s.mu.Unlock()
 
-		for _, c := range changes {
-			if c.Deleted {
-				err = b.Delete([]byte(c.Key))
-			} else {
-				err = b.Put([]byte(c.Key), c.Value)
-			}
-			if err != nil {
+	if isFirst {
+		s.run(c)
+	}
+	<-c.done
+	return c.err
+}
+
+// run makes a commit once the previous one has ended. Until then, other writes join it. An error fails all of them.
+func (s *Storage) run(c *commit) {
+	s.committing.Lock()
+	defer s.committing.Unlock()
+
+	s.mu.Lock()
+	s.next = nil
+	s.mu.Unlock()
+
+	c.err = s.db.Update(func(tx *bbolt.Tx) error {
+		for _, w := range c.writes {
+			if err := w.apply(tx); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
+	close(c.done)
+}
+
+func (w write) apply(tx *bbolt.Tx) error {
+	b, err := tx.CreateBucketIfNotExists([]byte(w.partition))
+	if err != nil {
+		return err
+	}
+
+	for _, c := range w.changes {
+		if c.Deleted {
+			err = b.Delete([]byte(c.Key))
+		} else {
+			err = b.Put([]byte(c.Key), c.Value)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Scan implements cluster.Storage.

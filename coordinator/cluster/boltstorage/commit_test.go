@@ -1,0 +1,154 @@
+package boltstorage
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+)
+
+func open(t *testing.T, dir string) *Storage {
+	t.Helper()
+	s, err := Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { s.Close() })
+	return s
+}
+
+func put(t *testing.T, s *Storage, partition, key string, value []byte) {
+	t.Helper()
+	if err := s.Apply(partition, []cluster.Change{{Key: key, Value: value}}); err != nil {
+		t.Error(err)
+	}
+}
+
+// applyTogether makes one call of Apply for each key while another transaction runs, and returns their errors.
+func applyTogether(t *testing.T, s *Storage, keys []string) []error {
+	t.Helper()
+	errs := make([]error, len(keys))
+	var calls sync.WaitGroup
+
+	s.committing.Lock()
+	for i, key := range keys {
+		calls.Go(func() { errs[i] = s.Apply(fmt.Sprint("partition-", i%2), []cluster.Change{{Key: key}}) })
+	}
+	coordinatortest.Eventually(t, "all calls to wait", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.next != nil && len(s.next.writes) == len(keys)
+	})
+	s.committing.Unlock()
+
+	calls.Wait()
+	return errs
+}
+
+func TestWaitingWritesShareCommit(t *testing.T) {
+	t.Parallel()
+	s := open(t, t.TempDir())
+	lastCommit := func() (id int) {
+		_ = s.db.View(func(tx *bbolt.Tx) error {
+			id = tx.ID()
+			return nil
+		})
+		return id
+	}
+
+	before := lastCommit()
+	keys := []string{"a", "b", "c", "d", "e", "f"}
+	errs := applyTogether(t, s, keys)
+
+	if got := lastCommit() - before; got != 1 {
+		t.Errorf("got %d commits, want 1", got)
+	}
+	for i, key := range keys {
+		if _, found, err := s.Get(fmt.Sprint("partition-", i%2), key); errs[i] != nil || err != nil || !found {
+			t.Errorf("key %s: Apply returned %v, and Get %t and %v, want the key", key, errs[i], found, err)
+		}
+	}
+}
+
+func TestFailedCommitAcknowledgesNoWrite(t *testing.T) {
+	t.Parallel()
+	s := open(t, t.TempDir())
+
+	const invalid = "" // bbolt rejects an empty key
+	for i, err := range applyTogether(t, s, []string{"a", invalid, "c"}) {
+		if err == nil {
+			t.Errorf("write %d was acknowledged, although its transaction was rolled back", i)
+		}
+	}
+
+	put(t, s, "partition-0", "later", nil)
+}
+
+func TestWriteAfterDropIsCheap(t *testing.T) {
+	t.Parallel()
+	s := open(t, t.TempDir())
+	bytesOfSmallWrite := func() int64 {
+		before := s.db.Stats().TxStats
+		put(t, s, "partition-1", "key", []byte("value"))
+		after := s.db.Stats().TxStats
+		return after.GetPageAlloc() - before.GetPageAlloc()
+	}
+
+	// A list of 5,000 free pages takes several pages itself.
+	for i := range 5 {
+		put(t, s, "partition-0", fmt.Sprint(i), make([]byte, 1000*os.Getpagesize()))
+	}
+	want := bytesOfSmallWrite()
+	if err := s.Drop("partition-0"); err != nil {
+		t.Fatal(err)
+	}
+
+	if got := bytesOfSmallWrite(); got > want {
+		t.Errorf("a small write takes %d bytes after the drop, want at most the %d from before", got, want)
+	}
+}
+
+// Earlier releases use bbolt's default options, and must open the file after a rollback.
+func TestFileOpensWithDefaultOptions(t *testing.T) {
+	t.Parallel()
+	for name, stop := range map[string]func(*Storage) error{
+		"after Close":   (*Storage).Close,
+		"after a crash": func(s *Storage) error { return s.db.Close() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			s := open(t, dir)
+			put(t, s, "partition-0", "dropped", make([]byte, cluster.MaxValueBytes))
+			put(t, s, "partition-1", "kept", []byte("value"))
+			if err := s.Drop("partition-0"); err != nil {
+				t.Fatal(err)
+			}
+			if err := stop(s); err != nil {
+				t.Fatal(err)
+			}
+
+			db, err := bbolt.Open(filepath.Join(dir, "store.db"), 0o600, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer db.Close()
+
+			_ = db.View(func(tx *bbolt.Tx) error {
+				for err := range tx.Check() {
+					t.Error(err)
+				}
+				if got := tx.Bucket([]byte("partition-1")).Get([]byte("kept")); string(got) != "value" {
+					t.Errorf("got %q, want the stored value", got)
+				}
+				return nil
+			})
+		})
+	}
+}
