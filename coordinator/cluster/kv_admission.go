@@ -1,0 +1,188 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// targetLatency is the time for which admitted writes queue at a saturated Storage. It is half of the time after
+	// which a call to the Storage makes its server look failed.
+	targetLatency = 500 * time.Millisecond
+	// initialWrites is how many small writes the servers may send to an idle Storage together. One that takes 40 ms
+	// for each finishes them within a second.
+	initialWrites = 24
+	// bytesPerCost is the size of a value that counts as one more write.
+	bytesPerCost = 4 << 10
+	// maxQueueTime is how long a request may wait at the primary before it begins. The rest of requestTimeout
+	// suffices to finish it, so callers get a rejection instead of an unknown outcome.
+	maxQueueTime = requestTimeout * 4 / 5
+)
+
+// errOverloaded means that a request had no effect, because it has waited at the primary for maxQueueTime.
+var errOverloaded = errors.New("the replicas are overloaded: earlier requests are still waiting")
+
+// admission keeps a primary from sending a server more writes than its Storage can take.
+//
+// Every partition may have a write in flight. If a Storage commits them one by one, the last of 256 waits for
+// seconds, which the primary and the coordinators cannot tell from a hung disk. So the primary allows only as many
+// writes in flight at each server as that server has finished within the last targetLatency. By Little's law, they
+// then take about that long, and the others wait here, where they can still be rejected without any effect.
+//
+// The limit doubles with each round trip while the server keeps up.
+type admission struct {
+	self NodeID
+
+	mu      sync.Mutex
+	windows map[NodeID]*window
+	waiting []*ticket // those for this server's Storage, and then the others in the order of arrival
+}
+
+func newAdmission(self NodeID) *admission {
+	return &admission{self: self, windows: map[NodeID]*window{}}
+}
+
+// window is the state of admission for one server. Its amounts are costs.
+type window struct {
+	inFlight  int
+	finished  float64 // decays exponentially, with targetLatency as its time constant
+	updated   time.Time
+	isFailing bool // the last write has timed out, so the writes that wait must find that out too
+}
+
+// ticket is the place of one write in the windows of some servers.
+type ticket struct {
+	servers  []NodeID // those whose window the write waits for, or still occupies
+	cost     int
+	minLimit int // the limit of a window without recent writes
+	admitted chan struct{}
+}
+
+// admit waits until this server and the given ones have room for a change. The caller must release the ticket.
+func (a *admission) admit(ctx context.Context, m *Map, servers []NodeID, change *Change) (*ticket, error) {
+	t := &ticket{
+		servers:  servers,
+		cost:     1 + len(change.Value)/bytesPerCost,
+		minLimit: max(2, initialWrites/len(m.Nodes)),
+		admitted: make(chan struct{}),
+	}
+
+	a.mu.Lock()
+	isAdmitted := a.tryAdmit(t, time.Now())
+	switch {
+	case isAdmitted:
+	case slices.Contains(servers, a.self): // the write has begun, so it goes before those that have not
+		a.waiting = slices.Insert(a.waiting, 0, t)
+	default:
+		a.waiting = append(a.waiting, t)
+	}
+	a.mu.Unlock()
+	if isAdmitted {
+		return t, nil
+	}
+
+	select {
+	case <-t.admitted:
+		return t, nil
+	case <-ctx.Done():
+		a.release(t)
+		return nil, context.Cause(ctx)
+	}
+}
+
+// tryAdmit occupies all windows of a ticket or none, so that a write that waits for a dead server holds up no write
+// of other servers. The caller holds mu.
+func (a *admission) tryAdmit(t *ticket, now time.Time) bool {
+	isFull := func(server NodeID) bool {
+		w := a.window(server, now)
+		return !w.isFailing && w.inFlight >= max(t.minLimit, int(w.finished))
+	}
+	if isFull(a.self) || slices.ContainsFunc(t.servers, isFull) {
+		return false
+	}
+
+	for _, server := range t.servers {
+		a.windows[server].inFlight += t.cost
+	}
+	close(t.admitted)
+	return true
+}
+
+// window returns a server's window as of now. The caller holds mu.
+func (a *admission) window(server NodeID, now time.Time) *window {
+	w := a.windows[server]
+	if w == nil {
+		w = &window{updated: now}
+		a.windows[server] = w
+	}
+
+	if elapsed := now.Sub(w.updated); elapsed > 0 {
+		w.finished *= math.Exp(-elapsed.Seconds() / targetLatency.Seconds())
+		w.updated = now
+	}
+	return w
+}
+
+// finish records the result of a write at one server, and frees its place there. It ignores a nil ticket, and a
+// server that the ticket does not occupy.
+func (a *admission) finish(t *ticket, server NodeID, hasTimedOut bool) {
+	if t == nil {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	i := slices.Index(t.servers, server)
+	if i < 0 {
+		return
+	}
+	t.servers = slices.Delete(t.servers, i, i+1)
+
+	now := time.Now()
+	w := a.window(server, now)
+	w.inFlight -= t.cost
+	w.finished += float64(t.cost)
+	w.isFailing = hasTimedOut
+	a.admitWaiting(now)
+}
+
+// release ends the wait of a ticket, or frees the places that it still occupies. It ignores a nil ticket.
+func (a *admission) release(t *ticket) {
+	if t == nil {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	select {
+	case <-t.admitted:
+	default:
+		a.waiting = slices.DeleteFunc(a.waiting, func(other *ticket) bool { return other == t })
+		return
+	}
+
+	if len(t.servers) == 0 {
+		return
+	}
+	for _, server := range t.servers {
+		a.windows[server].inFlight -= t.cost
+	}
+	t.servers = nil
+	a.admitWaiting(time.Now())
+}
+
+// admitWaiting admits the writes that have room now. Each partition has at most one that waits. The caller holds mu.
+func (a *admission) admitWaiting(now time.Time) {
+	remaining := a.waiting[:0]
+	for _, t := range a.waiting {
+		if !a.tryAdmit(t, now) {
+			remaining = append(remaining, t)
+		}
+	}
+	clear(a.waiting[len(remaining):])
+	a.waiting = remaining
+}

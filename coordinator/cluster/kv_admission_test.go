@@ -1,0 +1,162 @@
+package cluster_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// commitSerially makes a server's Storage finish one write at a time, each after a delay.
+func commitSerially(w *kvCluster, s *kvServer, delay time.Duration) {
+	disk := make(chan struct{}, 1) // virtual time would not advance during the wait for a mutex
+	s.storage.beforeApply.Store(new(func() error {
+		disk <- struct{}{}
+		w.sleep(delay)
+		<-disk
+		return nil
+	}))
+}
+
+// putResults counts the results of writes.
+type putResults struct{ stored, rejected, unknown atomic.Int64 }
+
+// putFor lets callers write distinct keys, at all servers, for a while.
+func putFor(w *kvCluster, callers int, d time.Duration) *putResults {
+	results := &putResults{}
+	servers := w.all()
+	end := time.Now().Add(d)
+	var running sync.WaitGroup
+	for caller := range callers {
+		running.Go(func() {
+			for i := 0; time.Now().Before(end); i++ {
+				err := servers[caller%len(servers)].Put(w.t.Context(), fmt.Sprint(caller, "/", i), []byte("value"))
+				switch {
+				case err == nil:
+					results.stored.Add(1)
+				case errors.Is(err, cluster.ErrOutcomeUnknown):
+					results.unknown.Add(1)
+				default:
+					results.rejected.Add(1)
+				}
+			}
+		})
+	}
+	running.Wait()
+	return results
+}
+
+func TestSaturatedStorageLooksHealthy(t *testing.T) {
+	t.Parallel()
+	const commitTime, duration = 20 * time.Millisecond, 12 * time.Second
+	for name, test := range map[string]struct {
+		slowServers, callers int
+		wantsRejections      bool
+	}{
+		"callers wait":             {slowServers: 3, callers: 128},
+		"one server is slow":       {slowServers: 1, callers: 128},
+		"too many callers to wait": {slowServers: 3, callers: 800, wantsRejections: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newKVCluster(t, 3, partition.Settings{Partitions: 256, ReplicationFactor: 3})
+				for _, s := range w.all()[:test.slowServers] {
+					commitSerially(w, s, commitTime)
+				}
+				before := w.g.Leader().Map()
+
+				results := putFor(w, test.callers, duration)
+
+				if got := w.g.Leader().Map().Version; got != before.Version {
+					t.Errorf("the map has changed %d times, want no failover", got-before.Version)
+				}
+				if got := results.unknown.Load(); got > 0 {
+					t.Errorf("%d writes have an unknown outcome", got)
+				}
+				if got := results.rejected.Load(); (got > 0) != test.wantsRejections {
+					t.Errorf("%d writes were rejected", got)
+				}
+				if got, want := results.stored.Load(), int64(duration/commitTime); got < want {
+					t.Errorf("%d writes were stored, want the %d that the disk can take", got, want)
+				}
+			})
+		})
+	}
+}
+
+// A Storage that is slow to reply, but takes many writes at once, is not saturated.
+func TestConcurrentStorageIsNotThrottled(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const callers, latency, duration = 64, 100 * time.Millisecond, 5 * time.Second
+		w := newKVCluster(t, 3, partition.Settings{Partitions: 256, ReplicationFactor: 3})
+		for _, s := range w.all() {
+			s.storage.beforeApply.Store(new(func() error {
+				w.sleep(latency)
+				return nil
+			}))
+		}
+
+		results := putFor(w, callers, duration)
+
+		// A write waits for the secondaries and then for the primary, and sometimes for another one of its partition.
+		const unlimited = callers * int64(duration/(2*latency))
+		if got := results.stored.Load(); got < unlimited*2/3 {
+			t.Errorf("%d writes were stored, want nearly %d", got, unlimited)
+		}
+	})
+}
+
+func TestHungServerDelaysOnlyItsPartitions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newKVCluster(t, 5, partition.Settings{Partitions: 128, ReplicationFactor: 3})
+		servers := w.all()
+		hung, writer := servers[0], servers[1]
+		resume := make(chan struct{})
+		hung.storage.beforeApply.Store(new(func() error {
+			<-resume
+			return nil
+		}))
+
+		var affected, unaffected []string
+		for i := range 300 {
+			p, err := writer.GetPartition(fmt.Sprint(i))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if !slices.Contains(p.Configuration.Nodes(), hung.NodeID()) {
+				unaffected = append(unaffected, fmt.Sprint(i))
+			} else if p.Configuration.Primary != hung.NodeID() {
+				affected = append(affected, fmt.Sprint(i))
+			}
+		}
+
+		var writes sync.WaitGroup
+		for _, key := range affected {
+			writes.Go(func() {
+				if err := writer.Put(t.Context(), key, []byte("value")); err != nil {
+					t.Errorf("a write with a hung secondary: %v", err)
+				}
+			})
+		}
+		w.sleep(200 * time.Millisecond)
+
+		began := time.Now()
+		w.put(writer, unaffected[0], "value")
+		if took := time.Since(began); took > 300*time.Millisecond {
+			t.Errorf("a write of other servers took %v", took)
+		}
+
+		writes.Wait()
+		close(resume)
+	})
+}
