@@ -349,6 +349,12 @@ func TestRoundsOfWideTransaction(t *testing.T) {
 	n.now = n.now.Add(replica.MaxTurn)
 	play(t, d, "take 2: decided; try 0 1 2: decided decided decided; prepare 0 1")
 
+	// The turn is renewed while later partitions are still missing.
+	d = begin(n, transaction.Put)
+	play(t, d, "try 0 1 2: decided aborted decided; take 1 cancel 2")
+	n.now = n.now.Add(replica.MaxTurn)
+	play(t, d, "take 1 cancel 2: decided decided; try 0 1 2: decided decided aborted; take 2: decided; prepare 0 1")
+
 	n.hot = keyIn(1)
 	play(t, begin(n, transaction.Put), "try 0 2: decided decided; prepare 0 2")
 }
