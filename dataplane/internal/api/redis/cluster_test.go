@@ -155,7 +155,7 @@ func TestCursors(t *testing.T) {
 		for i := range 3 * rememberedCursors {
 			key := fmt.Append(nil, i)
 			cursor := cursorAt(partition.Slots-1, key)
-			n.server.cursors.remember(cursor, key)
+			n.server.cursors.remember(0, cursor, key)
 			if cursor >= 1<<53 {
 				t.Fatalf("got the cursor %d, which is no exact float", cursor)
 			}

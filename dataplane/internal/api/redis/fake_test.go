@@ -39,6 +39,7 @@ type fakeCluster struct {
 	paused          atomic.Int64 // added to the clock
 	latency         atomic.Int64 // the time of an operation
 	lists           atomic.Int64 // counts the calls of List
+	listedKeys      atomic.Int64
 	requests        atomic.Uint64
 	localReads      atomic.Int64 // counts the calls of Read
 	readBatches     atomic.Int64 // counts the calls of ReadBatch
@@ -307,5 +308,6 @@ func (f *fakeCluster) List(_ context.Context, _ partition.NodeID, q *listing.Que
 			page.Items = append(page.Items, listing.Item{Name: []byte(key)})
 		}
 	}
+	f.listedKeys.Add(int64(len(page.Items)))
 	return page, nil
 }

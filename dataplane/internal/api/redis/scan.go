@@ -25,6 +25,10 @@ const (
 	hashBits = 39
 	// rememberedCursors is the minimum number of recent cursors whose keys a node remembers.
 	rememberedCursors = 2048
+	// rememberedScans is the number of scans whose last position a node remembers.
+	rememberedScans = 256
+	// maxNearbyScans is the number of these positions after which a node looks for the key of an unknown cursor.
+	maxNearbyScans = 16
 )
 
 // cursorAt returns the cursor that follows a key in a partition. A nil key stands for the partition's beginning.
@@ -41,11 +45,26 @@ func cursorAt(id partition.ID, key []byte) uint64 {
 type cursors struct {
 	mu           sync.Mutex
 	newer, older map[uint64][]byte // guarded by mu
+	scans        []scanPosition    // the last cursor that this node gave each scan, the oldest first; guarded by mu
 }
 
-func (c *cursors) remember(cursor uint64, key []byte) {
+// scanPosition is a cursor and its key. The key is nil at the beginning of a partition.
+type scanPosition struct {
+	cursor uint64
+	key    []byte
+}
+
+// remember records that a scan has advanced from the cursor that this node gave it last.
+func (c *cursors) remember(previous, cursor uint64, key []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
+	if i := slices.IndexFunc(c.scans, func(p scanPosition) bool { return p.cursor == previous }); i >= 0 {
+		c.scans = slices.Delete(c.scans, i, i+1)
+	} else if len(c.scans) == rememberedScans {
+		c.scans = slices.Delete(c.scans, 0, 1)
+	}
+	c.scans = append(c.scans, scanPosition{cursor, key})
 
 	if c.newer == nil || len(c.newer) == rememberedCursors {
 		c.older = c.newer
@@ -62,6 +81,18 @@ func (c *cursors) key(cursor uint64) []byte {
 		return key
 	}
 	return c.older[cursor]
+}
+
+// scansIn returns the positions of the latest scans in a partition.
+func (c *cursors) scansIn(id partition.ID) (found []scanPosition) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, p := range slices.Backward(c.scans) {
+		if partition.ID(p.cursor>>hashBits) == id && len(found) < maxNearbyScans {
+			found = append(found, p)
+		}
+	}
+	return found
 }
 
 // These constants determine how much one SCAN reads.
@@ -166,9 +197,15 @@ func (c *conn) scan(args [][]byte) resp.Reply {
 // scan examines about count keys after a cursor, in the order of the partitions. It returns those that match, and the
 // next cursor, which is 0 when the scan is complete.
 func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys []resp.Reply, err error) {
-	rest, after, err := s.resumeScan(k, cursor)
-	if err != nil {
-		return 0, nil, err
+	// If the keyspace lacks the cursor's partition, the scan continues at the beginning of the next one.
+	first, isCovered := slices.BinarySearch(k.partitions, partition.ID(cursor>>hashBits))
+	rest := k.partitions[first:]
+	var after []byte
+	var previous uint64
+	if isCovered && cursor != cursorAt(rest[0], nil) {
+		if after, previous, err = s.keyOfCursor(k, rest[0], cursor, count); err != nil {
+			return 0, nil, err
+		}
 	}
 
 	stride := scanStride{width: 1, maxWidth: len(rest)}
@@ -182,7 +219,7 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 		switch {
 		case page.More && width == 1:
 			next = cursorAt(rest[0], lastKey(&page))
-			s.cursors.remember(next, lastKey(&page))
+			s.cursors.remember(previous, next, lastKey(&page))
 			return next, k.appendMatches(keys, &page), nil
 		case page.More: // a cursor cannot point into several partitions, so the page is of no use
 			stride.narrow(width)
@@ -212,18 +249,6 @@ func scanPageLimit(count, partitions int) int {
 	return min(count, maxPageKeys)
 }
 
-// resumeScan returns the partitions that remain after a cursor, and the key after which the first of them continues.
-// If the keyspace lacks the cursor's partition, the scan continues at the beginning of the next one.
-func (s *Server) resumeScan(k *keyspace, cursor uint64) (rest []partition.ID, after []byte, err error) {
-	first, isCovered := slices.BinarySearch(k.partitions, partition.ID(cursor>>hashBits))
-	rest = k.partitions[first:]
-	if !isCovered || cursor == cursorAt(rest[0], nil) {
-		return rest, nil, nil
-	}
-	after, err = s.keyOfCursor(k, rest[:1], cursor)
-	return rest, after, err
-}
-
 // scanStride chooses how many partitions a SCAN reads at once. If few keys have the pattern's prefix, most partitions
 // contain none, and each would cost a round trip.
 type scanStride struct {
@@ -248,28 +273,43 @@ func (s *scanStride) narrow(width int) {
 	s.width = s.maxWidth
 }
 
-// keyOfCursor returns the key that a cursor follows. Unless this node remembers it, it searches the cursor's partition.
-// It returns nil if the key is gone, or after half of the time. The scan then restarts the partition.
-func (s *Server) keyOfCursor(k *keyspace, onePartition []partition.ID, cursor uint64) ([]byte, error) {
+// keyOfCursor returns the key that a cursor follows, and the cursor that this node probably gave the same scan last.
+// The key is nil if it is gone, or if half of the time has passed. The scan then restarts the partition.
+//
+// Unless this node remembers the cursor, it searches the partition. A scan whose calls go to several nodes has been at
+// this one a few pages earlier, so the search begins after each recent scan's position too, with pages that grow.
+func (s *Server) keyOfCursor(
+	k *keyspace, id partition.ID, cursor uint64, count int,
+) (key []byte, previous uint64, _ error) {
 	if key := s.cursors.key(cursor); key != nil {
-		return key, nil
+		return key, cursor, nil
 	}
 
-	isAtCursor := func(item listing.Item) bool { return cursorAt(onePartition[0], item.Name) == cursor }
-	var after []byte
-	for k.call.TimeLeft() > s.limits.Timeout/2 {
-		page, err := k.list(onePartition, after, maxPageKeys)
-		if err != nil {
-			return nil, err
-		}
+	const growth = 4
+	isAtCursor := func(item listing.Item) bool { return cursorAt(id, item.Name) == cursor }
+	beginning := cursorAt(id, nil)
+	searches := append(s.cursors.scansIn(id), scanPosition{cursor: beginning})
+	for limit := count; len(searches) > 0; {
+		limit = min(growth*limit, maxPageKeys)
+		var unfinished []scanPosition
+		for _, from := range searches {
+			if k.call.TimeLeft() <= s.limits.Timeout/2 {
+				return nil, 0, nil
+			}
+			page, err := k.list([]partition.ID{id}, from.key, limit)
+			if err != nil {
+				return nil, 0, err
+			}
 
-		if at := slices.IndexFunc(page.Items, isAtCursor); at >= 0 {
-			return bytes.Clone(page.Items[at].Name), nil
+			if at := slices.IndexFunc(page.Items, isAtCursor); at >= 0 {
+				return bytes.Clone(page.Items[at].Name), from.cursor, nil
+			}
+			// Only the search from the beginning continues to the end, because it covers the keys of all others.
+			if page.More && (limit < maxPageKeys || from.cursor == beginning) {
+				unfinished = append(unfinished, scanPosition{from.cursor, lastKey(&page)})
+			}
 		}
-		if !page.More {
-			return nil, nil
-		}
-		after = lastKey(&page)
+		searches = unfinished
 	}
-	return nil, nil
+	return nil, 0, nil
 }

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"testing"
@@ -45,4 +46,39 @@ func TestScanReadsSparsePartitionsTogether(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Behind a load balancer, no node knows the cursor that it receives.
+func TestScansThroughSeveralNodesAreLinear(t *testing.T) {
+	t.Parallel()
+	const keys, count, scans = 1500, 10, 3
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		other := startNode(t, request.Options{})
+		other.values = n.values
+		for i := range keys {
+			n.put(fmt.Sprintf("{a}%04d", i), nil)
+		}
+		conns := []testConn{n.dial(StandalonePort), other.dial(StandalonePort)}
+
+		// The scans run at the same time, but far apart. Different counts keep them from sharing cursors.
+		cursors := make([]string, scans)
+		found := make([]int, scans)
+		for step := 0; cursors[scans-1] != "0"; step++ {
+			for i := range min(scans, 1+step/30) {
+				if cursors[i] != "0" {
+					reply := conns[step%2].do("SCAN", cmp.Or(cursors[i], "0"), "COUNT", fmt.Sprint(count+scans-1-i))
+					cursors[i] = reply.Items[0].Text
+					found[i] += len(reply.Items[1].Items)
+				}
+			}
+		}
+
+		if want := slices.Repeat([]int{keys}, scans); !slices.Equal(found, want) {
+			t.Errorf("the scans returned %v keys, want %v", found, want)
+		}
+		const maxReadsPerKey = 15 // searching from the beginning would take more than 60
+		if got := (n.listedKeys.Load() + other.listedKeys.Load()) / (scans * keys); got > maxReadsPerKey {
+			t.Errorf("each scan has read each key %d times, want at most %d", got, maxReadsPerKey)
+		}
+	})
 }
