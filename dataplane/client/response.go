@@ -1,15 +1,18 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strconv"
 	"time"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
@@ -19,6 +22,8 @@ const (
 	maxProblemBytes = 64 << 10
 	// maxQuoteBytes limits how much is read of a response that is not Holdfast's.
 	maxQuoteBytes = 200
+	// maxReservedBytes limits what is allocated for a body before it arrives.
+	maxReservedBytes = 16 << 20
 )
 
 // ResponseInfo describes how a request was served.
@@ -93,8 +98,13 @@ func readResponse(resp *http.Response, op *operation, stall *stallDetector) (*re
 	headerSuffices := op.write && op.isKeyOperation() && isSuccess
 	needsBody := !out.fromIntermediary && !headerSuffices
 
-	var err error
-	out.body, err = io.ReadAll(body)
+	// With room for the whole body, the buffer never has to grow.
+	var buffer bytes.Buffer
+	if isSuccess && !out.fromIntermediary {
+		buffer.Grow(int(min(max(resp.ContentLength, 0), maxReservedBytes)) + bytes.MinRead)
+	}
+	_, err := buffer.ReadFrom(body)
+	out.body = buffer.Bytes()
 	if err != nil && needsBody {
 		return nil, fmt.Errorf("read response: %w", stall.explain(err))
 	}
@@ -110,14 +120,18 @@ func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 // expiresIn returns the value's remaining TTL, or 0 if the response contains none.
 func (resp *response) expiresIn() time.Duration {
 	var seconds mapjson.Seconds
-	_ = json.Unmarshal([]byte(resp.header.Get("Holdfast-Expires-In")), &seconds) // the field is a number, or missing
+	_ = decodeJSON([]byte(resp.header.Get("Holdfast-Expires-In")), &seconds) // the field is a number, or missing
 	return time.Duration(seconds)
 }
 
 // parseProblem returns the code and detail of an error response (RFC 9457). Both are "" for any other response.
 func (resp *response) parseProblem() (code, detail string) {
-	var p struct{ Code, Detail, Title string }
-	if resp.status < http.StatusBadRequest || json.Unmarshal(resp.body, &p) != nil {
+	var p struct {
+		Code   string `json:"code"`
+		Detail string `json:"detail"`
+		Title  string `json:"title"`
+	}
+	if resp.status < http.StatusBadRequest || decodeJSON(resp.body, &p) != nil {
 		return "", ""
 	}
 	return p.Code, cmp.Or(p.Detail, p.Title)
@@ -147,6 +161,13 @@ func parseRetryAfter(h http.Header) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
+// tolerantJSON accepts what encoding/json accepts. Not looking for duplicate names is also faster.
+var tolerantJSON = json.JoinOptions(jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
+
+// decodeJSON decodes what a server has sent, about three times as fast as encoding/json. It ignores unknown fields,
+// but matches names exactly, so every field needs a tag.
+func decodeJSON(data []byte, out any) error { return json.Unmarshal(data, out, tolerantJSON) }
+
 // doJSON makes a request and decodes the response.
 func doJSON[T any](ctx context.Context, c *Client, op *operation) (*T, ResponseInfo, error) {
 	resp, err := c.do(ctx, op)
@@ -155,7 +176,7 @@ func doJSON[T any](ctx context.Context, c *Client, op *operation) (*T, ResponseI
 	}
 
 	out := new(T)
-	if err := json.Unmarshal(resp.body, out); err != nil {
+	if err := decodeJSON(resp.body, out); err != nil {
 		return nil, resp.info, &Error{
 			Operation: op.name,
 			Key:       op.key,
