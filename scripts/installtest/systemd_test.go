@@ -36,6 +36,8 @@ func TestInstallationWithSystemd(t *testing.T) {
 		checkRestrictions(t, m)
 	}
 
+	site.checkSystemCalls(t, machines)
+
 	deb := machines[0]
 	checkCommandsOnServer(t, deb)
 	site.checkRenewal(t, deb)
@@ -63,7 +65,7 @@ type site struct {
 // newSite gives the administrator the files that make dist has built in sources, and installs the deb.
 func newSite(t *testing.T, sources string) site {
 	t.Helper()
-	s := site{debian: newDebian(t, "curl"), network: newNetwork(t)}
+	s := site{debian: newDebian(t, "curl", "redis-tools"), network: newNetwork(t)}
 	s.admin = startMachine(t, s.debian, s.network, 100)
 	run(t, shell(`cp "$1"/bin/dist/*.{deb,rpm,tar.gz} "$2/root"`, sources, s.admin.root))
 	run(t, s.admin.shell(forThisMachine.Replace(documented(t, "install.md", "apt install"))))
@@ -217,6 +219,33 @@ func checkRestrictions(t *testing.T, m machine) {
 		m.await(t, "journalctl -u "+unit+" | grep -c 'log level reloaded'", "1")
 	}
 	check(t, m.prints(restarts, "0 0"))
+}
+
+// checkSystemCalls makes the servers use the system calls that their start does not need: those for the files of
+// partitions, for reads beyond the page cache, for the workers of scripts, and for backups.
+func (s site) checkSystemCalls(t *testing.T, machines []machine) {
+	t.Helper()
+	run(t, s.admin.shell(`
+		{ seq -f '{"key":"files/%g","value":"v"}' 5000; echo '{"end":true}'; } | holdfast import
+		holdfast compact --all`))
+	for _, m := range machines {
+		run(t, m.shell("sync; find /var/lib/holdfast/node -type f -exec dd if={} iflag=nocache count=0 status=none ';'"))
+	}
+
+	check(t, s.admin.prints("holdfast list --prefix files/ | wc -l", "5000"))
+	check(t, s.admin.prints(`
+		holdfast role set scripts --grant read,write:files/ >/dev/null
+		REDISCLI_AUTH=$(holdfast token create --role scripts 2>/dev/null) redis-cli --tls --cacert .config/holdfast/shop/ca.crt \
+			-h 10.0.0.1 EVAL 'return redis.call("GET", KEYS[1])' 1 files/1`, "v"))
+	run(t, s.admin.shell(`
+		holdfast backup init backups; holdfast backup create backups
+		holdfast delete --prefix files/ --yes
+		holdfast compact --all
+		holdfast debug`))
+
+	for _, m := range machines {
+		check(t, m.prints(restarts, "0 0"))
+	}
 }
 
 // checkSeparation checks that each server's process can read its own key, data and memory, but not those of the other.

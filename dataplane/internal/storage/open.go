@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
 	"github.com/holdfast-io/holdfast/partition"
@@ -24,6 +25,10 @@ func Open(o Options) (*Engine, error) {
 	}
 	if build, ok := debug.ReadBuildInfo(); ok {
 		partitionfile.WarnIfBoltIsUntested(o.Logger, build)
+	}
+	if err := disk.CheckPageCacheQueries(); err != nil {
+		o.Logger.Warn("cannot tell which pages are cached, so reads from the disk will delay other requests; "+
+			"allow the system call mincore, for example in the unit's SystemCallFilter", "err", err)
 	}
 
 	if err := datadir.MakeDir(o.Dir); err != nil {

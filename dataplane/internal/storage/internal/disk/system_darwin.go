@@ -32,6 +32,9 @@ func ExpectRandomReads(*os.File) {}
 // MissingPages reports no page as missing on macOS, so a reader waits for the disk in a page fault.
 func MissingPages(uintptr, int) uint32 { return 0 }
 
+// CheckPageCacheQueries returns nil, because MissingPages makes no system call on macOS.
+func CheckPageCacheQueries() error { return nil }
+
 // DropPages does nothing on macOS.
 func DropPages(*os.File, int64, int64) {}
 

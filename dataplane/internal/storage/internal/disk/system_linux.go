@@ -99,6 +99,15 @@ func MissingPages(address uintptr, pages int) (missing uint32) {
 	return missing
 }
 
+// CheckPageCacheQueries returns an error if the system rejects the call on which MissingPages relies.
+func CheckPageCacheQueries() error {
+	const emptyRange = 0 // its query succeeds unless the call itself is denied
+	if _, _, errno := unix.Syscall(unix.SYS_MINCORE, 0, emptyRange, 0); errno != 0 {
+		return os.NewSyscallError("mincore", errno)
+	}
+	return nil
+}
+
 // MachineMemory returns the size of the machine's memory in bytes; 0 if it is unknown.
 func MachineMemory() int64 {
 	var info unix.Sysinfo_t
