@@ -127,8 +127,8 @@ type Config struct {
 	// DiskHeadroom is the share of the node's disk space, in percent, that new replicas must leave free for
 	// writes. The node's disk space is the size of its partitions plus the free space above DiskReserve.
 	DiskHeadroom int
-	// ExpiryRate limits how many expired values the node deletes per second in the background. A read
-	// deletes an expired value at once.
+	// ExpiryRate is how many expired values the node deletes per second in the background, in addition to one for
+	// each write with a TTL. A read deletes an expired value at once.
 	ExpiryRate int
 	// MaxColdReads limits how many requests for keys read from the disk concurrently. In addition, half as many parts
 	// of transactions and a quarter as many lists may do so.

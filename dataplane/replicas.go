@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
@@ -280,6 +281,7 @@ func (l *localReplicas) createExecutors(
 	roundTrips := &sharedDetector{detector: replica.NewSlowDetector(l.self, c.Timings)}
 
 	expiriesPerTick := int(time.Duration(c.ExpiryRate) * executor.TickInterval / time.Second)
+	var groupsWithBacklog atomic.Int32
 	for group := range replica.ExecutorGroups {
 		e := l.executors[l.executors.Index(group)]
 		e.AddGroup(group, replica.NewExecutorGroup(replica.Config{
@@ -289,9 +291,11 @@ func (l *localReplicas) createExecutors(
 			StartedAt:      startedAt,
 			EarlierPromise: earlierPromise,
 			LogRetention:   int(min(c.MemtableSize, c.WALRetention) / flushedLogDivisor / replica.ExecutorGroups),
-			ExpiryBatch:    max(1, expiriesPerTick/replica.ExecutorGroups),
 			Owns:           func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == group },
 			Host:           host,
+
+			ExpiryBatch:       max(1, expiriesPerTick),
+			GroupsWithBacklog: &groupsWithBacklog,
 
 			ClusterTime:       l.clusterTime,
 			DetectSlow:        acks.update,

@@ -11,6 +11,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -76,6 +77,7 @@ type ExecutorGroup struct {
 	preparedBytes      lockBytes // the size of the locks of all replicas
 	lastSnapshotID     uint64    // the highest ID of this incarnation's snapshot requests
 	sweepStart         int       // index among the visited replicas where the next sweep of expired values starts
+	hasExpiryBacklog   bool      // the last sweep has used its whole share, so Config.GroupsWithBacklog counts this group
 
 	lastRecord uint64     // the number of the last record handed out
 	unsynced   []unsynced // the records on their way to the disk, sorted by number
@@ -359,8 +361,11 @@ type Config struct {
 	MaxAppendBytes int
 	// MaxInflightBytes limits both a partition's uncommitted bytes and a peer's unacknowledged bytes.
 	MaxInflightBytes int
-	// ExpiryBatch limits the number of expired values that one tick removes.
+	// ExpiryBatch is how many more expired values the whole node deletes in a tick than clients write with a TTL.
 	ExpiryBatch int
+	// GroupsWithBacklog counts the node's executor groups that currently share ExpiryBatch. If it is nil, the group has
+	// ExpiryBatch to itself.
+	GroupsWithBacklog *atomic.Int32
 	// LogRetention is how many bytes of log are kept in memory for returning replicas.
 	LogRetention int
 
@@ -430,6 +435,7 @@ func (c *Config) setDefaults() {
 	c.MaxAppendBytes = cmp.Or(c.MaxAppendBytes, defaultMaxAppendBytes)
 	c.MaxInflightBytes = cmp.Or(c.MaxInflightBytes, defaultMaxInflightBytes)
 	c.ExpiryBatch = cmp.Or(c.ExpiryBatch, defaultExpiryBatch)
+	c.GroupsWithBacklog = cmp.Or(c.GroupsWithBacklog, new(atomic.Int32))
 	c.LogRetention = cmp.Or(c.LogRetention, defaultLogRetention)
 }
 

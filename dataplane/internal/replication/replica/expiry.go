@@ -41,17 +41,42 @@ func (r *replica) deleteExpired(key []byte) *entry.Entry {
 	return e
 }
 
-// sweepExpired deletes expired values of the partitions that this node serves: at most ExpiryBatch
-// in each tick, so that many expired values do not delay requests.
-func (g *ExecutorGroup) sweepExpired(due []*replica) {
-	remaining := g.cfg.ExpiryBatch
-	for i := range due {
-		if remaining <= 0 {
-			g.sweepStart += i // the next tick starts here
-			return
+// maxExpiryCredit limits the credit of a partition, and with it the time that one sweep takes.
+const maxExpiryCredit = 4096
+
+// creditExpiry lets the sweep delete one more value for each value with a TTL that an entry writes. Otherwise clients
+// that write faster than ExpiryBatch allows would fill the disk with expired values.
+func (r *replica) creditExpiry(e *entry.Entry) {
+	for i := range e.WriteCount() {
+		if w := e.Write(i); w.Kind == entry.Put && w.Expires != entry.Never {
+			r.expiryCredit = min(r.expiryCredit+1, maxExpiryCredit)
 		}
-		r := due[(g.sweepStart+i)%len(due)]
-		remaining -= r.sweepExpired(remaining)
+	}
+}
+
+// sweepExpired deletes expired values of the partitions that this node serves. Each partition may use its credit.
+// Beyond that, the node deletes ExpiryBatch values in a tick, so that a mass expiry does not delay requests. The groups
+// that have a backlog share that number equally.
+func (g *ExecutorGroup) sweepExpired(due []*replica) {
+	if g.hasExpiryBacklog {
+		g.cfg.GroupsWithBacklog.Add(-1)
+	}
+	sharers := int(g.cfg.GroupsWithBacklog.Load()) + 1
+	remaining := (g.cfg.ExpiryBatch + sharers - 1) / sharers
+
+	first := g.sweepStart
+	for i := range due {
+		r := due[(first+i)%len(due)]
+		credit := r.expiryCredit
+		if beyondCredit := r.sweepExpired(credit+remaining) - credit; beyondCredit > 0 {
+			remaining -= beyondCredit
+			g.sweepStart = first + i + 1 // the next tick starts with the partitions that had no share
+		}
+	}
+
+	g.hasExpiryBacklog = remaining <= 0
+	if g.hasExpiryBacklog {
+		g.cfg.GroupsWithBacklog.Add(1)
 	}
 }
 
@@ -81,8 +106,10 @@ func (d *localData) nextSweep(now Time) Time {
 // sweepExpired deletes up to limit expired values of this partition, and returns the number of keys it examined.
 func (r *replica) sweepExpired(limit int) int {
 	// The sweep must not delay clients, so it yields to queued operations, uncommitted entries and a lack of memory.
+	// It keeps its credit meanwhile, and stops yielding to a queue that never empties.
 	canCommit := r.role == Serving && r.change == nil && !r.isBelowMinInSync()
-	if !canCommit || len(r.queue) > 0 || r.uncommittedBytes() > r.group.cfg.MaxInflightBytes/4 {
+	yieldsToQueue := len(r.queue) > 0 && r.expiryCredit < maxExpiryCredit
+	if limit == 0 || !canCommit || yieldsToQueue || r.uncommittedBytes() > r.group.cfg.MaxInflightBytes/4 {
 		return 0
 	}
 	if b := r.backpressure(); b&MemoryPressure != 0 || (b.slowsWrites() && !r.group.pacing.expiries.isDue(r.group.now)) {
@@ -94,9 +121,11 @@ func (r *replica) sweepExpired(limit int) int {
 		for _, key := range freed {
 			r.sweepKey([]byte(key))
 		}
+		r.expiryCredit = max(0, r.expiryCredit-len(freed))
 		return len(freed)
 	}
 
+	r.expiryCredit = 0 // what this sweep does not use is not saved for a mass expiry
 	next := r.state.NextExpiry()
 	if next == entry.Never {
 		return 0

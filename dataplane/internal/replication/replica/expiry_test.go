@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -277,5 +278,59 @@ func TestHorizonCoversGrantOfFastestPrimary(t *testing.T) { // R2
 		if !r.view.IsUnexpired(toLoggedTime(time.Hour+751*time.Millisecond), c.now) {
 			t.Errorf("after a grant of %v: a value is not served although it outlasts all grants", grant)
 		}
+	}
+}
+
+func TestSweepKeepsUpWithWrites(t *testing.T) {
+	t.Parallel()
+	const writesPerTick, ttlTicks, tick = 3 * defaultExpiryBatch, 2, 25 * time.Millisecond
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+
+	for i := range 20 * writesPerTick {
+		key := fmt.Sprint(i)
+		put := c.operation(key, Put, key, "v")
+		put.TTL = ttlTicks * tick
+		c.do("n1", put)
+		if (i+1)%writesPerTick == 0 {
+			c.advance(tick)
+		}
+	}
+
+	if got, want := len(c.nodes["n1"].state.values), (ttlTicks+1)*writesPerTick; got > want {
+		t.Errorf("got %d stored values, want at most the %d of the last ticks", got, want)
+	}
+}
+
+func TestGroupsWithBacklogShareExpiryRate(t *testing.T) {
+	t.Parallel()
+	c := clusterWithShortTTL(t)
+	for i := range 30 {
+		key := fmt.Sprint(i)
+		put := c.operation(key, Put, key, "v")
+		put.TTL = 100 * time.Millisecond
+		c.do("n1", put)
+	}
+	c.advance(100 * time.Millisecond)
+
+	config := &c.nodes["n1"].group.cfg
+	config.ExpiryBatch = 8
+	deletedInTick := func() uint64 {
+		before := c.status("n1").Last
+		c.advance(25 * time.Millisecond)
+		return c.status("n1").Last - before
+	}
+
+	if got := deletedInTick(); got != 8 {
+		t.Errorf("the only group with a backlog deleted %d values, want the node's 8", got)
+	}
+	config.GroupsWithBacklog.Add(3)
+	if got := deletedInTick(); got != 2 {
+		t.Errorf("one of four groups with a backlog deleted %d values, want 2", got)
+	}
+
+	c.advance(time.Second)
+	if got := config.GroupsWithBacklog.Load(); got != 3 {
+		t.Errorf("%d groups have a backlog, want only the 3 others", got)
 	}
 }

@@ -40,6 +40,7 @@ type localData struct {
 	dirtyKeys    *DirtyKeys // the keys of unapplied entries, for readers outside the executor
 	deletes      *DeleteTable
 	transactions *transactionTable
+	expiryCredit int // how many expired values the sweep may delete beyond its share; see creditExpiry
 
 	durable   uint64 // entries up to this sequence are on disk
 	committed uint64

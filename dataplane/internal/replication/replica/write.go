@@ -134,6 +134,7 @@ func (r *replica) appendOwnEntry(op *Operation, e *entry.Entry) {
 	e.Place(position, loggedAt)
 	r.appendEntry(e)
 	r.newest.add(e)
+	r.creditExpiry(e)
 	r.group.pacing.charge(r.group.now, r.backpressure().Slowdown(), op, e)
 	r.queueSend()
 }
