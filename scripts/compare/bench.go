@@ -23,6 +23,7 @@ type benchCommand struct {
 	Build   string   `default:"bin/holdfast" help:"The build to measure: the path of a binary, and after commas any of: partitions=N, secure, VARIABLE=VALUE, --node-flag=VALUE."`
 	Old     string   `help:"An older build to measure too."`
 	OldName string   `default:"older build" help:"Name of the older build in the results."`
+	Library string   `default:"bin/example-bbolt" help:"The bbolt example of the cluster library. make builds it."`
 	Valkey  string   `default:"valkey-server" help:"The Valkey server. valkey-cli must be in the same directory."`
 	Dir     string   `help:"Directory for data and logs, which are kept there. Default: a temporary directory."`
 	Out     string   `default:"bin/bench" help:"Directory for the results and the plot."`
@@ -128,8 +129,12 @@ func (b *benchCommand) measureRates(ctx context.Context, dir string, r *speed.Re
 		valkeySystem.BesideWrites = func(ctx context.Context) error {
 			return requestAcknowledgements(ctx, valkey.Targets[:redisShards])
 		}
-		return valkey.whileRunning(ctx, func() error {
+		err := valkey.whileRunning(ctx, func() error {
 			return r.MeasureRates(ctx, filepath.Join(dir, "rates"), etcdSystem, valkeySystem)
 		})
+		if err != nil {
+			return err
+		}
+		return r.MeasureLibrary(ctx, dir, b.Library, etcdSystem)
 	})
 }

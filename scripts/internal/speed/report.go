@@ -157,7 +157,7 @@ func (r *Report) controls() string {
 				row = append(row, c.build.over(t, sample.rate).String(), c.build.over(t, sample.cpuEach).String())
 			}
 		}
-		rows = append(rows, row)
+		rows = append(rows, append(row, make([]string, len(rows[0])-len(row))...)) // the library has no older build
 	}
 	return fmt.Sprintf("%s\n± is the 95 %% confidence interval from %d rounds of %v.\n", rows, r.Rounds, r.Duration)
 }

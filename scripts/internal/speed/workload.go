@@ -175,8 +175,13 @@ func (w Workload) httpCall(conn *load.Conn, next func() string, value []byte) lo
 	if w.IsTransaction {
 		return w.transactionCall(conn, next, value)
 	}
+	return w.keyCall(conn, "/v1/kv/", next, value)
+}
+
+// keyCall returns a GET or PUT of the path that consists of a prefix and a key.
+func (w Workload) keyCall(conn *load.Conn, prefix string, next func() string, value []byte) load.Call {
 	return func(context.Context, int) error {
-		r := load.Request{Method: http.MethodGet, Path: "/v1/kv/" + next()}
+		r := load.Request{Method: http.MethodGet, Path: prefix + next()}
 		if !w.IsRead {
 			r.Method = http.MethodPut
 			r.Body = value
