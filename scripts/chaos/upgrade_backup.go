@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -61,6 +62,9 @@ func runBackup(ctx context.Context, p *binary, c *cluster.Cluster, into any, arg
 func (u *upgrade) startBackup(ctx context.Context) error {
 	if !u.flags.Continuous {
 		return nil
+	}
+	if err := os.Mkdir(u.repository(), 0o700); err != nil {
+		return err
 	}
 	if err := u.cluster.RunCommand(ctx, "backup", "init", u.repository()); err != nil {
 		return err
