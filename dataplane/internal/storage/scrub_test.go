@@ -105,7 +105,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 	}
 }
 
-// TestScrubFindsHiddenKeyDuringFlushes hides a key that reads then report as absent. The engine's
+// TestScrubFindsHiddenKeyDuringFlushes hides a key in a leaf that nobody reads. The engine's
 // own scrub must find that within the next full pass, while flushes continue.
 func TestScrubFindsHiddenKeyDuringFlushes(t *testing.T) {
 	t.Parallel()
@@ -129,13 +129,8 @@ func TestScrubFindsHiddenKeyDuringFlushes(t *testing.T) {
 	}
 	page := b.page(id)
 	count := int(binary.NativeEndian.Uint16(page[10:]))
-	key := string(page[bytes.LastIndex(page, []byte("q-")):][:len("q-000900")])
 	b.writeBytes(id, 10, binary.NativeEndian.AppendUint16(nil, uint16(count-1))...)
-	if _, _, found, err := b.state.Get([]byte(key)); found || err != nil {
-		t.Fatalf("get the hidden key %q: found %v, %v; want it absent", key, found, err)
-	}
 
-	reported.Store(0)
 	passes := counterValue(t, registry, "holdfast_storage_scrub_passes_total")
 	for deadline := time.Now().Add(hangLimit); reported.Load() == 0; {
 		b.flushSome()

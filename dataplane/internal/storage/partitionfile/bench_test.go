@@ -42,3 +42,46 @@ func BenchmarkColdFlush(b *testing.B) {
 		write(f, entries)
 	}
 }
+
+// BenchmarkRead reads a cached file that has the shape of 10 million keys in 256 partitions.
+func BenchmarkRead(b *testing.B) {
+	const keys = 39_000
+	f, err := Create(filepath.Join(b.TempDir(), "00001.db"), minMapSize)
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer f.Close()
+	entries := puts(1, keys, 100)
+	if _, err := f.Write(&Flush{Meta: Meta{Applied: entries[keys-1].Position}, Entries: entries}, 32<<20); err != nil {
+		b.Fatal(err)
+	}
+
+	run := func(name string, read func(key []byte) error) {
+		b.Run(name, func(b *testing.B) {
+			for i := 0; b.Loop(); i++ {
+				if err := read(entries[i*104729%keys].Key); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+	get := func(key []byte) error {
+		_, _, _, err := f.get(key)
+		return err
+	}
+	var absent []byte
+	after := func(key []byte) []byte {
+		absent = append(append(absent[:0], key...), 0)
+		return absent
+	}
+
+	run("hit", get)
+	run("miss", func(key []byte) error { return get(after(key)) })
+	run("list", func(key []byte) error {
+		_, err := listKeys(f, after(key), 4)
+		return err
+	})
+
+	defer f.suspendKept()()
+	run("beside-flush", get)
+}

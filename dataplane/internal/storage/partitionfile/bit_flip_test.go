@@ -2,7 +2,6 @@ package partitionfile
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"os"
 	"strings"
@@ -13,8 +12,6 @@ import (
 
 // TestBitFlipsInPartitionFile flips single bits all over a closed partition file. Then each key
 // has its value, or its read fails, or the file does not open. No read returns another value.
-// Offsets in bbolt's pages have no checksum, so a flip there may hide keys; the scrub must find
-// that.
 func TestBitFlipsInPartitionFile(t *testing.T) {
 	t.Parallel()
 	entries := puts(1, 120, 40)
@@ -29,7 +26,6 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 	rejected := 0
 	right := 0
 	corrupt := 0
-	hidden := 0
 
 	// Most of a large page is unused, so a sample could miss all the bytes without which the file does not open.
 	offsets := []int{bytes.LastIndex(whole, requestBucket)}
@@ -55,15 +51,11 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 			continue
 		}
 
-		missing := false
 		for _, e := range entries {
 			value, version, found, err := opened.get(e.Key)
 			switch {
 			case errors.Is(err, disk.ErrCorrupt):
 				corrupt++
-			case err == nil && !found && isPageStructure(whole[page:page+pageSize], at-page):
-				hidden++
-				missing = true
 			case err != nil || !found:
 				t.Fatalf("flip in byte %d: get %q: found %v, %v; want its value or ErrCorrupt", at, e.Key, found, err)
 			case string(value) != string(e.Value):
@@ -74,9 +66,6 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 				right++
 			}
 		}
-		if missing && scrubOnce(opened, 1, 1) == nil {
-			t.Errorf("flip in byte %d: keys are hidden, but the scrub finds no corruption", at)
-		}
 
 		_ = opened.Close() // bbolt may report its corrupt pages
 		writeByte(t, path, at, whole[at])
@@ -85,15 +74,7 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 	if rejected == 0 || corrupt == 0 || right == 0 {
 		t.Errorf("%d files rejected, %d values corrupt, %d right; want some of each", rejected, corrupt, right)
 	}
-	t.Logf("%d flips: %d files rejected, %d values corrupt, %d hidden, %d right", flips, rejected, corrupt, hidden, right)
-}
-
-// isPageStructure reports whether an offset in a page has no checksum of ours: in the header, in
-// a leaf's elements, or anywhere in a page that is not a leaf.
-func isPageStructure(page []byte, at int) bool {
-	const header, element, leaf = 16, 16, 2
-	count := int(binary.NativeEndian.Uint16(page[10:]))
-	return binary.NativeEndian.Uint16(page[8:]) != leaf || at < header+count*element
+	t.Logf("%d flips: %d files rejected, %d values corrupt, %d right", flips, rejected, corrupt, right)
 }
 
 func TestBitFlipsInSnapshotChunk(t *testing.T) {

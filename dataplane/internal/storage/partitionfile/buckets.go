@@ -111,6 +111,7 @@ type bucketWriter struct {
 	cursors        [numBuckets]*cursor       // the cursors see the state before the transaction
 	hasLoadedEnd   [numBuckets]bool          // loadEnd has loaded the last leaf of the bucket
 	merges         merges
+	checks         rewriteChecks
 	footprint      footprint // the estimated memory of the commit
 	sums           bucketSums
 	stats          DataStats
@@ -122,6 +123,9 @@ type bucketWriter struct {
 func (w *bucketWriter) bucket(kind bucketKind) *bbolt.Bucket {
 	if w.buckets[kind] == nil {
 		w.cursors[kind] = w.tx.cursor(bucketNames[kind])
+		if c := w.cursors[kind]; c != nil {
+			c.loadsOnlyHeaders = kind == dataKind // loadLeaf loads the values that bbolt copies
+		}
 		w.buckets[kind] = w.tx.bolt.Bucket(bucketNames[kind])
 	}
 	return w.buckets[kind]
@@ -157,7 +161,7 @@ func (w *bucketWriter) load(kind bucketKind, key []byte) []byte {
 		if old != nil {
 			w.footprint.leaf.hasOverwrite = true
 		}
-		w.footprint.addMerge(c, false /* isMerged */)
+		w.addMerge(c, false /* isMerged */)
 	}
 	return old
 }
@@ -175,9 +179,29 @@ func (w *bucketWriter) loadLeaf(kind bucketKind, key []byte) []byte {
 	if w.bucket(kind) == nil || w.cursors[kind] == nil { // a bucket that this transaction has created has no cursor
 		return nil
 	}
-	old := w.cursors[kind].Get(key)
-	w.cursors[kind].loadLeaf()
+
+	c := w.cursors[kind]
+	old := c.Get(key)
+	c.loadLeaf()
+	if w.tx.reader != forPrefetch {
+		w.checks.verifyPath(c)
+		w.checks.verifyPlace(c, kind, key, old)
+	}
 	return old
+}
+
+// addMerge counts and verifies the neighbours of the cursor's leaf, if the commit may merge the leaf with one of them.
+// Which neighbour bbolt chooses depends on the order of its merges, so both count, even if they have another parent.
+func (w *bucketWriter) addMerge(c *cursor, isMerged bool) {
+	if !w.footprint.beginsMerge(isMerged) {
+		return
+	}
+	for _, direction := range []int{backward, forward} {
+		if other := c.neighbour(direction); other != nil {
+			w.checks.verifyPath(other)
+			w.footprint.bytes += other.top().memory()
+		}
+	}
 }
 
 // loadForDelete is like load, for a key that is about to be deleted. It also loads the siblings that the commit may
@@ -197,7 +221,7 @@ func (w *bucketWriter) loadForDelete(kind bucketKind, key []byte) []byte {
 	if w.tx.reader != forPrefetch {
 		w.footprint.addPath(c)
 		w.footprint.leaf.hasDelete = true
-		w.footprint.addMerge(c, isMerged)
+		w.addMerge(c, isMerged)
 	}
 	return old
 }

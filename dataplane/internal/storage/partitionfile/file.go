@@ -41,6 +41,7 @@ type File struct {
 	filters   atomic.Pointer[runFilters] // Bloom filters of idempotency IDs, possibly stale: see currentFilters
 	filtersMu sync.Mutex                 // filtersMu keeps concurrent requests from building the same filters
 
+	free         atomic.Pointer[freePages] // the set that a transaction has built last, or nil
 	flushedBytes atomic.Int64
 
 	// Write reports its changes to a running scrub and a running compaction. Each pointer is nil

@@ -116,6 +116,10 @@ func (p *flushPlan) prepare(tx *mappedTx) (err error) {
 		return nil
 	}
 
+	if tx.cursor(dataBucket) != nil {
+		tx.values().search(p.writes[0].Key) // the cursors of a bucketWriter do not verify the root
+	}
+
 	p.stepPages = max(minStepPages, tx.bolt.Size()/p.pageBytes/stepsPerFile)
 	medianKey := p.writes[len(p.writes)/2].Key
 	p.isAppended[dataKind] = followsLastKey(tx, dataKind, medianKey)

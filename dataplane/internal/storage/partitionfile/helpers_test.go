@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"testing"
@@ -83,6 +84,24 @@ func (f *testFile) flush(entries ...*entry.Entry) {
 func (f *File) get(key []byte) (value []byte, version entry.Version, found bool, err error) {
 	value, _, version, found, err = f.Get(ForRequest, key, AnySize)
 	return value, version, found, err
+}
+
+// listKeys reads up to limit items, beginning at a key.
+func listKeys(f *File, from []byte, limit int) (items []ScanItem, err error) {
+	var scan Iterator
+	if err := scan.Begin(f, ForList); err != nil {
+		return nil, err
+	}
+	defer scan.Close()
+
+	for err = scan.Seek(from); err == nil && scan.Key() != nil && len(items) < limit; err = scan.Next() {
+		item, err := scan.Item(math.MaxInt)
+		if err != nil {
+			return nil, err
+		}
+		items = append(items, item)
+	}
+	return items, err
 }
 
 // newWriter returns a writer for a snapshot of partition 1 at a position.

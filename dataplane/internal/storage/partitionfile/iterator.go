@@ -18,6 +18,10 @@ type Iterator struct {
 	buffer      []byte // the reused memory of key
 	stored      []byte // the stored value of key, in the memory map
 	hasPrevious bool   // buffer holds a key that the next one must follow
+
+	// These fields are decoded from the header of stored.
+	version  entry.Version
+	headSize int
 }
 
 // ScanItem is a key of a scan with its value.
@@ -63,20 +67,24 @@ func (it *Iterator) Key() []byte { return it.key }
 // Seek moves to the first key that is not less than the given one.
 func (it *Iterator) Seek(key []byte) error {
 	it.hasPrevious = false
-	return it.move(func() (k, stored []byte) { return it.cursor.Seek(key) })
+	return it.move(func() (k, stored []byte) {
+		it.cursor.search(key)
+		must(verifyLeft(it.cursor, dataKind, key))
+		return it.cursor.moveToItem(forward)
+	})
 }
 
 // Next moves to the next key.
 func (it *Iterator) Next() error { return it.move(it.cursor.Next) }
 
-// move runs a movement of the cursor, and makes the item that it finds the current one. It fails if the keys are out
-// of order.
+// move runs a movement of the cursor, and makes the item that it finds the current one. It verifies the key even if
+// the caller skips the item, because a corrupt key could end a scan early.
 func (it *Iterator) move(to func() (key, stored []byte)) error {
 	if it.tx == nil {
 		return nil // a zero or closed iterator has nothing to read
 	}
 
-	return recoverFault(it.file.path, func() error {
+	return recoverFault(it.file.path, func() (err error) {
 		k, stored := to()
 		if k == nil {
 			it.key = nil
@@ -84,6 +92,10 @@ func (it *Iterator) move(to func() (key, stored []byte)) error {
 		}
 		if it.hasPrevious && bytes.Compare(k, it.buffer) <= 0 {
 			return fmt.Errorf("%w: keys out of order: %q after %q", disk.ErrCorrupt, k, it.buffer)
+		}
+
+		if it.version, it.headSize, err = decodeValueHeader(k, stored); err != nil {
+			return err
 		}
 
 		it.buffer = append(it.buffer[:0], k...)
@@ -97,17 +109,14 @@ func (it *Iterator) move(to func() (key, stored []byte)) error {
 // Item returns a copy of the current key and its version. The value is included if it is at most maxSize bytes long.
 // With a negative maxSize, the value is never included.
 func (it *Iterator) Item(maxSize int) (i ScanItem, err error) {
-	err = recoverFault(it.file.path, func() (err error) {
-		i.Key = bytes.Clone(it.key)
-		if maxSize < 0 || valueLength(it.stored) > maxSize {
-			i.Version, err = decodeVersion(it.key, it.stored)
-			i.Size = valueLength(it.stored)
-			return err
-		}
+	i = ScanItem{Key: bytes.Clone(it.key), Version: it.version, Size: len(it.stored) - it.headSize - checksumsSize}
+	if maxSize < 0 || i.Size > maxSize {
+		return i, nil
+	}
 
-		i.Value, i.Version, err = decodeValue(it.key, it.tx.load(it.stored))
-		i.Size = len(i.Value)
-		i.Value = bytes.Clone(i.Value)
+	err = recoverFault(it.file.path, func() error {
+		value, err := verifyValue(it.key, it.cursor.loadValue(it.stored), it.headSize)
+		i.Value = bytes.Clone(value)
 		return err
 	})
 	return i, err

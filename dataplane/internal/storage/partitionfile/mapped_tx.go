@@ -1,7 +1,9 @@
 package partitionfile
 
 import (
+	"bytes"
 	"fmt"
+	"slices"
 	"unsafe"
 
 	"go.etcd.io/bbolt"
@@ -20,6 +22,10 @@ type mappedTx struct {
 	root   uint64 // page ID of the list of buckets
 	now    period // the coarse time by which checks of the page cache expire; cursors update it at each leaf
 	waits  int    // how often the transaction has waited for the disk
+
+	committedID int        // the ID of the commit whose state the transaction reads
+	freelistID  uint64     // page ID of that commit's freelist
+	free        *freePages // nil until the first cursor
 }
 
 // readFailure is the value with which a mappedTx panics. recoverFault turns it back into an error.
@@ -32,18 +38,29 @@ func must(err error) {
 	}
 }
 
-// mapTx returns the mappedTx of a transaction. It is valid until the transaction commits or ends.
+// mapTx returns the mappedTx of a transaction. It is valid until the transaction commits or ends. The caller holds
+// f.gate, so no write transaction can begin that would overwrite the meta page.
 func (f *File) mapTx(tx *bbolt.Tx, reader Reader) *mappedTx {
 	address := f.db.Info().Data
-	f.cache.setMap(address, int(tx.Size()))
-	data := unsafe.Slice((*byte)(unsafe.Add(nil, address)), tx.Size())
+	size := int(tx.Size())
+	f.cache.setMap(address, size)
+	data := unsafe.Slice((*byte)(unsafe.Add(nil, address)), size)
+
+	committedID := tx.ID()
+	if tx.Writable() {
+		committedID--
+	}
+	metaID := committedID % metaPages // transactions write the meta pages in turn
+
 	return &mappedTx{
-		bolt:   tx,
-		file:   f,
-		reader: reader,
-		data:   data,
-		root:   uint64(tx.Cursor().Bucket().Root()),
-		now:    currentPeriod(),
+		bolt:        tx,
+		file:        f,
+		reader:      reader,
+		data:        data,
+		root:        uint64(tx.Cursor().Bucket().Root()),
+		now:         currentPeriod(),
+		committedID: committedID,
+		freelistID:  freelistOf(data[metaID*f.pageSize:]),
 	}
 }
 
@@ -73,11 +90,15 @@ func (t *mappedTx) page(id uint64) page {
 	size := t.file.pageSize
 	count := uint64(len(t.data) / size)
 	must(checkPageID(id, count))
+	if t.free.contains(id) {
+		must(corruptPage(id, "a page refers to it, but it is listed as free"))
+	}
 
 	rest := t.data[int(id)*size:]
 	p := decodePage(t.load(rest[:size]))
 	must(p.checkHeader(id, count))
 	must(p.checkKind())
+	must(p.checkCount())
 
 	end := int(p.overflow()+1) * size
 	p.b = rest[:end:end]
@@ -89,18 +110,30 @@ func (t *mappedTx) page(id uint64) page {
 
 // cursor returns a cursor of a bucket, or nil if the bucket does not exist.
 func (t *mappedTx) cursor(bucket []byte) *cursor {
+	if t.free == nil {
+		t.loadFreePages()
+	}
+
 	// The same cursor first searches the list of buckets, and is then pointed at the bucket.
 	c := &cursor{tx: t, root: bucketRoot{pageID: t.root}, isBucketList: true, path: make([]place, 0, usualTreeDepth)}
 	value := c.Get(bucket)
 	if value == nil {
+		must(c.ForEach(checkBucketName)) // a damaged name would hide the bucket
 		return nil
 	}
 
 	root, err := decodeBucket(bucket, value)
 	must(err)
-	c.root = root
-	c.isBucketList = false
+	*c = cursor{tx: t, root: root, path: c.path}
 	return c
+}
+
+func checkBucketName(name, _ []byte) error {
+	isKnown := func(known []byte) bool { return bytes.Equal(name, known) }
+	if !isKnown(metaBucket) && !slices.ContainsFunc(bucketNames[:], isKnown) {
+		return fmt.Errorf("%w: unknown bucket %q", disk.ErrCorrupt, name)
+	}
+	return nil
 }
 
 // requiredCursor returns a cursor of a bucket that every file must contain.
@@ -116,6 +149,7 @@ func (t *mappedTx) requiredCursor(bucket []byte) *cursor {
 func (t *mappedTx) values() *cursor {
 	c := t.requiredCursor(dataBucket)
 	c.loadsOnlyHeaders = true
+	c.mustCountKeys = true
 	return c
 }
 
@@ -125,9 +159,7 @@ func (t *mappedTx) meta() (Meta, error) { return decodeMeta(t.requiredCursor(met
 // loadFreelistHeader loads the first page of the freelist, which the commit of a write transaction reads.
 func (t *mappedTx) loadFreelistHeader() {
 	size := t.file.pageSize
-	previousMetaID := (t.bolt.ID() - 1) % metaPages // transactions write the meta pages in turn
-	freelistID := int(freelistOf(t.data[previousMetaID*size:]))
-	t.load(t.data[freelistID*size:][:size])
+	t.load(t.data[int(t.freelistID)*size:][:size])
 }
 
 // prefetch runs a read up to its first page that is not cached, and asks the system to fetch that page. It ignores

@@ -48,21 +48,22 @@ func (m *merges) loadSiblings(c *cursor, isLeafMerged bool) {
 		}
 
 		// A first child merges with the next one, and any other with the previous one. A branch may merge twice.
-		m.loadChild(c.tx, &parent.page, parent.index-1)
+		m.loadChild(c, &parent.page, parent.index-1)
 		if parent.index == 0 || isBranch {
-			m.loadChild(c.tx, &parent.page, parent.index+1)
+			m.loadChild(c, &parent.page, parent.index+1)
 		}
 	}
 }
 
 // loadChild loads child i of a branch, if that child exists, and remembers it for check if it is a branch too.
-func (m *merges) loadChild(tx *mappedTx, parent *page, i int) {
+func (m *merges) loadChild(c *cursor, parent *page, i int) {
 	if i < 0 || i >= parent.count {
 		return
 	}
-	child := tx.page(parent.child(i))
-	tx.load(child.b)
-	if child.flags == branchPage {
+	child := c.child(parent, i)
+	c.tx.load(child.b)
+	if _, isKnown := m.branches[child.id]; child.flags == branchPage && !isKnown {
+		c.verifyElements(&child) // see rewriteChecks
 		m.branches[child.id] = child
 	}
 }

@@ -51,13 +51,19 @@ func freelistOf(meta []byte) uint64 { return binary.NativeEndian.Uint64(meta[pag
 // freelist holds the sorted IDs of the free pages. A nil freelist is empty.
 type freelist struct{ ids []uint64 }
 
-// readFreelist reads the freelist: page IDs, 8 bytes each. If there are more than fit into the
-// header's count, the count is longFreelist, and the number of IDs (8 bytes) precedes the IDs.
+// readFreelist reads the freelist that begins at a page.
 func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 	p, err := r.readPage(id, 0 /* level */)
 	if err != nil {
 		return nil, err
 	}
+	return decodeFreelist(p, r.pageCount)
+}
+
+// decodeFreelist decodes the freelist: page IDs, 8 bytes each. If there are more than fit into the
+// header's count, the count is longFreelist, and the number of IDs (8 bytes) precedes the IDs.
+func decodeFreelist(p page, pageCount uint64) (*freelist, error) {
+	id := p.id
 	if p.flags != freelistPage {
 		return nil, corruptPage(id, "it has kind %#x, want the freelist", p.flags)
 	}
@@ -76,7 +82,7 @@ func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 	for i := range free.ids {
 		n := binary.NativeEndian.Uint64(b[8*i:])
 		free.ids[i] = n
-		isInRange := n >= metaPages && n < r.pageCount
+		isInRange := n >= metaPages && n < pageCount
 		isInOrder := i == 0 || n > free.ids[i-1]
 		if !isInRange || !isInOrder {
 			return nil, corruptPage(id, "the freelist is out of order or out of range at page %d", n)
@@ -84,8 +90,7 @@ func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 	}
 
 	// The freelist must not list its own pages.
-	err = free.checkNotFree(id, id+p.overflow())
-	return free, err
+	return free, free.checkNotFree(id, id+p.overflow())
 }
 
 // readNewestFreelist reads the freelist of the newest valid meta page, and sets pageCount.

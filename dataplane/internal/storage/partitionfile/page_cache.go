@@ -94,7 +94,7 @@ func (c *pageCache) setMap(address uintptr, size int) {
 // load brings the bytes in [from, to) into the page cache, and reports whether it has waited.
 func (c *pageCache) load(reader Reader, now period, from, to int) (hasWaited bool, err error) {
 	for page := from / systemPageSize; page*systemPageSize < to; page++ {
-		if c.probe(page, now) {
+		if c.isKnown(page, now) || c.probe(page, now) {
 			continue
 		}
 
@@ -122,7 +122,7 @@ func (c *pageCache) load(reader Reader, now period, from, to int) (hasWaited boo
 }
 
 // bitOf returns the bit that stands for a page in the word of its group.
-func bitOf(page int) uint64 { return 1 << (page % groupPages) }
+func bitOf(page int) uint64 { return 1 << (uint(page) % groupPages) }
 
 // group returns the word that covers a page. When the table grows, it starts out empty, which only costs extra checks.
 func (c *pageCache) group(page int) *atomic.Uint64 {
@@ -135,18 +135,26 @@ func (c *pageCache) group(page int) *atomic.Uint64 {
 	return &(*groups)[i]
 }
 
-// probe reports whether a page was in the page cache in this period, or is now, and records the answer in groups. If
-// the page's whole group is cached, one check covers all these pages. Otherwise memory may be short, so each page is
-// checked and touched when it is used.
+// isKnown reports whether a page was found in the page cache in this period.
+func (c *pageCache) isKnown(page int, now period) bool {
+	i := uint(page) / groupPages
+	groups := c.groups.Load()
+	if groups == nil || i >= uint(len(*groups)) {
+		return false
+	}
+	word := (*groups)[i].Load()
+	return period(word>>periodShift) >= now && word&bitOf(page) != 0
+}
+
+// probe reports whether a page is in the page cache, and records the answer in groups. If the page's whole group is
+// cached, one check covers all these pages. Otherwise memory may be short, so each page is checked and touched when it
+// is used.
 func (c *pageCache) probe(page int, now period) bool {
 	group := c.group(page)
-	known := group.Load()
-	checkedAt := period(known >> periodShift)
+	checkedAt := period(group.Load() >> periodShift)
 	switch {
 	case checkedAt < now:
 		return c.probeGroup(group, page, now)
-	case known&bitOf(page) != 0: // the page was found in this period
-		return true
 	case c.missing(page, 1) != 0: // only this page needs a new check
 		return false
 	}

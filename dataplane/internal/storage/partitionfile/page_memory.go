@@ -2,7 +2,6 @@ package partitionfile
 
 import (
 	"context"
-	"slices"
 
 	"golang.org/x/sync/semaphore"
 )
@@ -105,24 +104,14 @@ func (f *footprint) addPath(c *cursor) {
 	}
 }
 
-// addMerge counts the neighbours of the cursor's leaf if the commit may merge the leaf with one of them. isMerged means
-// that the deletes alone make the leaf small enough. A leaf with fewer deletes may still be merged if an overwrite
-// shortens one of its values. Which neighbour bbolt chooses depends on the order of its merges, so both count, even if
-// they belong to another parent.
-func (f *footprint) addMerge(c *cursor, isMerged bool) {
+// beginsMerge reports whether the commit may merge the current leaf with a neighbour, once for each leaf. isMerged
+// means that the deletes alone make the leaf small enough. A leaf with fewer deletes may still be merged if an
+// overwrite shortens one of its values.
+func (f *footprint) beginsMerge(isMerged bool) bool {
 	mayMerge := isMerged || (f.leaf.hasDelete && f.leaf.hasOverwrite)
-	if mayMerge && !f.leaf.hasNeighbours {
-		f.leaf.hasNeighbours = true
-		f.bytes += neighbourMemory(c, backward) + neighbourMemory(c, forward)
+	if !mayMerge || f.leaf.hasNeighbours {
+		return false
 	}
-}
-
-// neighbourMemory returns the memory of the leaf before or after the cursor's, or zero if there is none.
-func neighbourMemory(c *cursor, direction int) int64 {
-	other := cursor{tx: c.tx, path: slices.Clone(c.path), loadsOnlyHeaders: true}
-	other.top().index = -1 // any invalid index makes moveToItem leave the leaf, in either direction
-	if key, _ := other.moveToItem(direction); key == nil {
-		return 0
-	}
-	return other.top().memory()
+	f.leaf.hasNeighbours = true
+	return true
 }

@@ -134,6 +134,43 @@ func (p *page) checkKind() error {
 	return nil
 }
 
+// checkCount verifies the number of elements, which would hide keys if it were too low. The first key follows the last
+// element, so its offset repeats the count. In an empty page, that offset is zero or missing.
+func (p *page) checkCount() error {
+	offset := 0
+	if len(p.b) >= pageHeaderSize+pageElementSize {
+		offset, _ = p.extent(0)
+	}
+	if offset != p.count*pageElementSize {
+		return corruptPage(p.id, "its first key does not follow its %d elements", p.count)
+	}
+	return nil
+}
+
+// checkPosition verifies that the key of element i follows the preceding item. Among items of equal size, a wrong
+// offset can lead to another item, whose checksums are valid. checkCount covers the first element.
+func (p *page) checkPosition(i int) error {
+	if i == 0 {
+		return nil
+	}
+	previousOffset, previousSize := p.extent(i - 1)
+	if offset, _ := p.extent(i); offset+pageElementSize != previousOffset+previousSize {
+		return corruptPage(p.id, "element %d of %d has a wrong position", i, p.count)
+	}
+	return nil
+}
+
+// extent returns the offset of the key of element i, and the size of the key together with its value.
+func (p *page) extent(i int) (offset, size int) {
+	at := pageHeaderSize + i*pageElementSize
+	e := (*[pageElementSize]byte)(p.b[at : at+pageElementSize])
+	if p.flags == branchPage {
+		return int(binary.NativeEndian.Uint32(e[0:])), int(binary.NativeEndian.Uint32(e[4:]))
+	}
+	size = int(binary.NativeEndian.Uint32(e[8:])) + int(binary.NativeEndian.Uint32(e[12:]))
+	return int(binary.NativeEndian.Uint32(e[4:])), size
+}
+
 func corruptPage(id uint64, why string, args ...any) error {
 	return fmt.Errorf("%w: page %d: %s", disk.ErrCorrupt, id, fmt.Sprintf(why, args...))
 }
@@ -230,14 +267,14 @@ func (p *page) elements(pageSize int) ([]element, error) {
 		if err != nil {
 			return nil, err
 		}
-		keyAt := pageHeaderSize + i*pageElementSize + int(header.keyOffset)
+		start := pageHeaderSize + i*pageElementSize + int(header.keyOffset)
 		end := int64(nextKeyAt) + int64(header.keySize) + int64(header.valueSize)
-		if keyAt != nextKeyAt || header.keySize == 0 || end > int64(len(p.b)) {
+		if start != nextKeyAt || header.keySize == 0 || end > int64(len(p.b)) {
 			return nil, corruptPage(p.id, "element %d of %d has a wrong position or size", i, p.count)
 		}
 
-		valueAt := keyAt + int(header.keySize)
-		e := element{key: p.b[keyAt:valueAt], value: p.b[valueAt:end], isBucket: header.isBucket, child: header.child}
+		valueAt := start + int(header.keySize)
+		e := element{key: p.b[start:valueAt], value: p.b[valueAt:end], isBucket: header.isBucket, child: header.child}
 		out[i] = e
 		nextKeyAt = int(end)
 		if i > 0 && bytes.Compare(out[i-1].key, e.key) >= 0 {
@@ -289,24 +326,34 @@ func (p *page) child(i int) uint64 {
 }
 
 // key returns the key of element i. It panics if the key is outside the page.
-func (p *page) key(i int) []byte {
-	e := p.b[pageHeaderSize+i*pageElementSize:]
-	fields := e
+func (p *page) key(i int) []byte { return keyAt(p.b, p.keyFields(), i) }
+
+// keyFields returns where the offset and the size of a key begin within an element.
+func (p *page) keyFields() int {
 	if p.flags == leafPage {
-		fields = e[4:] // skip the flags
+		return 4 // they follow the flags
 	}
-	size := binary.NativeEndian.Uint32(fields[4:])
-	return e[binary.NativeEndian.Uint32(fields):][:size:size]
+	return 0
+}
+
+// keyAt is page.key for a loop, which can keep the page's content and its keyFields in registers.
+func keyAt(b []byte, keyFields, i int) []byte {
+	element := pageHeaderSize + i*pageElementSize
+	at := element + keyFields
+	fields := (*[8]byte)(b[at : at+8])
+	start := element + int(binary.NativeEndian.Uint32(fields[:]))
+	end := start + int(binary.NativeEndian.Uint32(fields[4:]))
+	return b[start:end:end]
 }
 
 // value returns the value of element i of a leaf. It panics if the value is outside the page.
 func (p *page) value(i int) (value []byte, isBucket bool) {
-	e := p.b[pageHeaderSize+i*pageElementSize:]
-	flags := binary.NativeEndian.Uint32(e)
-	offset := binary.NativeEndian.Uint32(e[4:])
-	keySize := binary.NativeEndian.Uint32(e[8:])
-	size := binary.NativeEndian.Uint32(e[12:])
-	return e[offset:][keySize:][:size:size], flags&bucketElement != 0
+	at := pageHeaderSize + i*pageElementSize
+	e := (*[pageElementSize]byte)(p.b[at : at+pageElementSize])
+	flags := binary.NativeEndian.Uint32(e[0:])
+	start := at + int(binary.NativeEndian.Uint32(e[4:])) + int(binary.NativeEndian.Uint32(e[8:]))
+	end := start + int(binary.NativeEndian.Uint32(e[12:]))
+	return p.b[start:end:end], flags&bucketElement != 0
 }
 
 // isMergedWithout reports whether bbolt merges a leaf with a sibling after some of its items are deleted. deletedBytes

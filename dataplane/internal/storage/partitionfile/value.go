@@ -59,7 +59,8 @@ func appendValue(dst, key []byte, v entry.Version, value []byte) []byte {
 		dst = append(dst, v.Format...)
 	}
 
-	headChecksum, valueChecksum := valueChecksums(key, dst[start:], value)
+	headChecksum := disk.ExtendChecksum(disk.Checksum(key), dst[start:])
+	valueChecksum := disk.ExtendChecksum(headChecksum, value)
 	dst = binary.LittleEndian.AppendUint32(dst, headChecksum)
 	dst = binary.LittleEndian.AppendUint32(dst, valueChecksum)
 	return append(dst, value...)
@@ -91,11 +92,6 @@ func headSize(stored []byte) (int, bool) {
 		size += formatLengthSize + int(binary.LittleEndian.Uint16(stored[size:]))
 	}
 	return size, len(stored) >= size+checksumsSize
-}
-
-func valueChecksums(key, head, value []byte) (headChecksum, valueChecksum uint32) {
-	headChecksum = disk.ExtendChecksum(disk.Checksum(key), head)
-	return headChecksum, disk.ExtendChecksum(headChecksum, value)
 }
 
 // decodeVersion verifies the header of a stored value and returns its version.
@@ -143,11 +139,18 @@ func decodeValue(key, stored []byte) (value []byte, v entry.Version, err error) 
 	if err != nil {
 		return nil, v, err
 	}
-
-	value = stored[size+checksumsSize:]
-	_, valueChecksum := valueChecksums(key, stored[:size], value)
-	if valueChecksum != binary.LittleEndian.Uint32(stored[size+crc32.Size:]) {
-		return nil, entry.Version{}, fmt.Errorf("value of key %q: %w: wrong checksum", key, disk.ErrCorrupt)
+	if value, err = verifyValue(key, stored, size); err != nil {
+		return nil, entry.Version{}, err
 	}
 	return value, v, nil
+}
+
+// verifyValue is the rest of decodeValue, after decodeValueHeader has verified the head checksum and returned the size.
+func verifyValue(key, stored []byte, size int) (value []byte, err error) {
+	headChecksum := binary.LittleEndian.Uint32(stored[size:])
+	value = stored[size+checksumsSize:]
+	if disk.ExtendChecksum(headChecksum, value) != binary.LittleEndian.Uint32(stored[size+crc32.Size:]) {
+		return nil, fmt.Errorf("value of key %q: %w: wrong checksum", key, disk.ErrCorrupt)
+	}
+	return value, nil
 }
