@@ -82,7 +82,7 @@ func availableBytes(s *unix.Statfs_t) int64 {
 	if s.Files > 0 && s.Ffree < minFreeInodes { // Files is 0 on file systems without a limit
 		return 0
 	}
-	return int64(s.Bavail * uint64(s.Bsize))
+	return int64(s.Bavail * disk.BlockSize(s))
 }
 
 // DiskFree returns the free bytes on the disk of the data directory, as last measured. The retained logs count as
@@ -100,7 +100,7 @@ func (e *Engine) measureDiskSize() {
 		return // a disk that does not work fails the next write
 	}
 	usedBlocks := s.Blocks - s.Bfree
-	e.disk.size.Store(int64((usedBlocks + s.Bavail) * uint64(s.Bsize)))
+	e.disk.size.Store(int64((usedBlocks + s.Bavail) * disk.BlockSize(&s)))
 }
 
 // SpaceForSnapshot returns how many bytes are available to a partition's snapshot of the given size, or a negative

@@ -38,5 +38,8 @@ func CheckPageCacheQueries() error { return nil }
 // DropPages does nothing on macOS.
 func DropPages(*os.File, int64, int64) {}
 
+// BlockSize returns the unit of the counts of blocks, in bytes.
+func BlockSize(s *unix.Statfs_t) uint64 { return uint64(s.Bsize) }
+
 // MachineMemory returns 0, which means unknown.
 func MachineMemory() int64 { return 0 }

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -107,6 +108,10 @@ func CheckPageCacheQueries() error {
 	}
 	return nil
 }
+
+// BlockSize returns the unit of the counts of blocks, in bytes. Bsize is only the best size of a transfer, which is 256
+// times as large on virtiofs.
+func BlockSize(s *unix.Statfs_t) uint64 { return uint64(cmp.Or(s.Frsize, s.Bsize)) }
 
 // MachineMemory returns the size of the machine's memory in bytes; 0 if it is unknown.
 func MachineMemory() int64 {
