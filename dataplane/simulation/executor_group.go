@@ -46,6 +46,8 @@ func (p *process) newExecutorGroup(number int, heldPromise time.Duration) *execu
 		Owns:             func(id partition.ID) bool { return p.group(id) == g },
 		Reserve:          p.reserve,
 		ClusterTime:      p.clusterTime,
+
+		SessionCheckInterval: sessionCheckInterval,
 	})
 	return g
 }

@@ -3,6 +3,7 @@ package simulation
 import (
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
@@ -47,6 +48,9 @@ type idempotencyResult struct {
 // idempotencyRetention is how long these results are remembered, in milliseconds of logged
 // time. It is short enough for a schedule to see them expire.
 const idempotencyRetention entry.LoggedTime = 6000
+
+// sessionCheckInterval is just above the longest timeout of a call, so that a schedule can see sessions end.
+const sessionCheckInterval = 11 * time.Second
 
 // requestLog holds the results of one incarnation's requests, starting at its lowest open request.
 type requestLog struct {
@@ -174,6 +178,15 @@ func (s *replicaState) Request(id entry.RequestID) (result entry.Result, applied
 	return entry.Result{}, false, false
 }
 
+// Origins implements replica.State.
+func (s *replicaState) Origins() (origins []partition.StoreID) {
+	for i := range s.requests {
+		origins = append(origins, s.requests[i].store)
+	}
+	slices.Sort(origins)
+	return slices.Compact(origins)
+}
+
 // findRequestLog returns the results of the incarnation that has issued a request, or nil.
 func (s *replicaState) findRequestLog(id entry.RequestID) *requestLog {
 	for i := range s.requests {
@@ -250,6 +263,9 @@ func (s *replicaState) apply(e *entry.Entry) {
 
 	if !e.Request.IsZero() {
 		s.rememberResult(e)
+	}
+	if origin, ok := e.EndedSession(); ok {
+		s.requests = slices.DeleteFunc(s.requests, func(log requestLog) bool { return log.store == origin })
 	}
 }
 

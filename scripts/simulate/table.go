@@ -294,6 +294,8 @@ var nodeRules = []rule{
 var lateDuplicateRules = []rule{
 	{"Q3 a request below the lowest in-flight ID is applied", byTest, []edit{{replicaDir + "admission.go",
 		"	case forgotten:\n", "	case forgotten && false:\n"}}},
+	{"Q3 the session of a store ends although it was back in the map", byTest, []edit{{replicaDir + "adopt.go",
+		"r.sessionCheck.keepDeparted(m)", ""}}},
 }
 
 // outageRules needs more outages and wrong clocks than random schedules have.

@@ -217,6 +217,13 @@ func (p *Partition) Request(id entry.RequestID) (result entry.Result, applied, f
 	return p.requests.Lookup(id)
 }
 
+// Origins implements replica.State.
+func (p *Partition) Origins() []partition.StoreID {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return p.requests.Origins()
+}
+
 // Unfinished implements replica.State. It returns the locks and commit records of transactions across partitions.
 func (p *Partition) Unfinished() []*entry.Entry {
 	p.mu.RLock()

@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
 	"github.com/holdfast-io/holdfast/dataplane/simulation/violation"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // disk is what a node has synced of one partition.
@@ -145,6 +146,9 @@ func (s *appliedState) Hash() uint64 { return s.applied + s.file.hashError }
 func (*appliedState) Anchor() entry.Anchor                            { return entry.Anchor{} }
 func (*appliedState) NextExpiry() entry.LoggedTime                    { return entry.Never }
 func (*appliedState) Expired(entry.LoggedTime, int) ([][]byte, error) { return nil, nil }
+
+// Origins returns nothing, because a walk is too short for a session to end.
+func (*appliedState) Origins() []partition.StoreID { return nil }
 
 func (s *appliedState) Request(id entry.RequestID) (result entry.Result, applied, forgotten bool) {
 	for _, e := range s.log() {

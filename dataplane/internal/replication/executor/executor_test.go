@@ -50,6 +50,8 @@ func (s memoryState) NextExpiry() entry.LoggedTime { return 0 }
 
 func (s memoryState) Expired(entry.LoggedTime, int) ([][]byte, error) { return nil, nil }
 
+func (memoryState) Origins() []partition.StoreID { return nil }
+
 func (memoryState) Hash() uint64 { return 0 }
 
 func (s memoryState) ForgetDamage() {}

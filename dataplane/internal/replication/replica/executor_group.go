@@ -350,6 +350,8 @@ const (
 	defaultMaxInflightBytes = 8 << 20
 	defaultExpiryBatch      = 16
 	defaultLogRetention     = 64 << 20
+
+	defaultSessionCheckInterval = 10 * time.Minute
 )
 
 // Config configures an ExecutorGroup. Self and Host are required, and the other fields have defaults.
@@ -368,6 +370,9 @@ type Config struct {
 	GroupsWithBacklog *atomic.Int32
 	// LogRetention is how many bytes of log are kept in memory for returning replicas.
 	LogRetention int
+	// SessionCheckInterval is how long a store must be missing from the map before the results of its requests are
+	// deleted. It must exceed the longest timeout of a request.
+	SessionCheckInterval time.Duration
 
 	// Owns reports whether a partition belongs to this executor group. If it is nil, all partitions do.
 	Owns func(partition.ID) bool
@@ -437,6 +442,7 @@ func (c *Config) setDefaults() {
 	c.ExpiryBatch = cmp.Or(c.ExpiryBatch, defaultExpiryBatch)
 	c.GroupsWithBacklog = cmp.Or(c.GroupsWithBacklog, new(atomic.Int32))
 	c.LogRetention = cmp.Or(c.LogRetention, defaultLogRetention)
+	c.SessionCheckInterval = cmp.Or(c.SessionCheckInterval, defaultSessionCheckInterval)
 }
 
 // State is the applied state of one partition. Storage implements State, and so does the simulator's
@@ -451,6 +457,8 @@ type State interface {
 	// Request returns the result of an applied request. If forgotten is set, the request's sender has declared it
 	// finished (see Operation.LowestOpen), so its result is no longer kept.
 	Request(id entry.RequestID) (result entry.Result, applied, forgotten bool)
+	// Origins returns a new list of the stores whose requests have a session, in the same order on every run.
+	Origins() []partition.StoreID
 	// IdempotencyResult returns the result of an applied request with an Idempotency-Key, for
 	// entry.IdempotencyRetention.
 	IdempotencyResult(id entry.IdempotencyID) (entry.IdempotencyResult, bool, error)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // testState implements State in memory.
@@ -91,6 +92,14 @@ func (s *testState) Request(id entry.RequestID) (entry.Result, bool, bool) {
 	return r, ok, false
 }
 
+func (s *testState) Origins() (origins []partition.StoreID) {
+	for id := range s.requests {
+		origins = append(origins, id.Origin)
+	}
+	slices.Sort(origins)
+	return slices.Compact(origins)
+}
+
 func (s *testState) Hash() uint64 { return s.hash }
 
 func (s *testState) ForgetDamage() {}
@@ -143,6 +152,9 @@ func (s *testState) Apply(entries []*entry.Entry) {
 			}
 		}
 
+		if origin, ok := e.EndedSession(); ok {
+			maps.DeleteFunc(s.requests, func(id entry.RequestID, _ entry.Result) bool { return id.Origin == origin })
+		}
 		if !e.Request.IsZero() {
 			s.requests[e.Request] = e.Result()
 			s.lowestOpen = max(s.lowestOpen, e.LowestOpen)

@@ -120,7 +120,7 @@ func (n *testNode) start(earlierPromise time.Duration) {
 	n.view = nil
 	n.group = NewExecutorGroup(Config{
 		Self: n.self, StartedAt: n.c.now, EarlierPromise: earlierPromise,
-		Host: n, ClusterTime: n.c.clusterTime,
+		Host: n, ClusterTime: n.c.clusterTime, SessionCheckInterval: sessionCheckInterval,
 	})
 
 	if len(n.disk) > 0 {

@@ -109,6 +109,7 @@ func (g *ExecutorGroup) Tick(now Time) {
 			r.resetTimeouts()
 		}
 		r.tick()
+		r.checkSessions()
 	}
 	g.sweepExpired(due)
 	for _, r := range due { // this loop follows the sweep, which may log entries
@@ -216,7 +217,7 @@ func (r *replica) quiescentUntil() Time {
 		}
 	}
 
-	if at := min(r.hashCheck.dueAt(r.conf), r.nextSweep(r.group.now)); at > r.group.now {
+	if at := min(r.hashCheck.dueAt(r.conf), r.sessionCheckDueAt(), r.nextSweep(r.group.now)); at > r.group.now {
 		return at
 	}
 	return NoTime

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
@@ -42,7 +43,13 @@ func NewRequests() Requests {
 }
 
 // Record keeps the result of an entry's request, and forgets the results below the entry's LowestOpen.
+// If the entry ends a session, Record deletes it.
 func (rs *Requests) Record(e *entry.Entry) {
+	if origin, ok := e.EndedSession(); ok {
+		delete(rs.sessions, origin)
+		rs.dirty[origin] = struct{}{}
+		return
+	}
 	if e.Request.IsZero() {
 		return
 	}
@@ -125,11 +132,17 @@ func (rs *Requests) Lookup(id entry.RequestID) (result entry.Result, applied, fo
 	return s.results[i].result, true, false
 }
 
-// TakeChanged returns the encoded sessions that have changed since its last call.
+// Origins returns the stores that have a session, in order.
+func (rs *Requests) Origins() []partition.StoreID { return slices.Sorted(maps.Keys(rs.sessions)) }
+
+// TakeChanged returns the encoded sessions that have changed since its last call. A deleted session is nil.
 func (rs *Requests) TakeChanged() map[partition.StoreID][]byte {
 	out := make(map[partition.StoreID][]byte, len(rs.dirty))
 	for origin := range rs.dirty {
-		out[origin] = rs.sessions[origin].encode(origin)
+		out[origin] = nil
+		if s := rs.sessions[origin]; s != nil {
+			out[origin] = s.encode(origin)
+		}
 	}
 	clear(rs.dirty)
 	return out
@@ -297,14 +310,20 @@ func (f *File) Requests() (Requests, error) {
 	return r, err
 }
 
-// putSessions writes encoded sessions, by origin.
+// putSessions writes encoded sessions, by origin, and deletes those that are nil.
 func putSessions(w *bucketWriter, sessions map[partition.StoreID][]byte) error {
 	if _, err := w.ensureBucket(requestKind); err != nil {
 		return err
 	}
-	for origin, s := range sessions {
+	for _, origin := range slices.Sorted(maps.Keys(sessions)) { // a bucketWriter expects deletes in key order
 		key := binary.BigEndian.AppendUint64(nil, uint64(origin))
-		if err := w.put(requestKind, key, w.get(requestKind, key), s); err != nil {
+		var err error
+		if s := sessions[origin]; s == nil {
+			err = w.delete(requestKind, key, w.loadForDelete(requestKind, key))
+		} else {
+			err = w.put(requestKind, key, w.get(requestKind, key), s)
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -119,3 +119,33 @@ func TestRequestOfEarlierIncarnation(t *testing.T) {
 		t.Error("request of the earlier incarnation is not forgotten")
 	}
 }
+
+func TestEndedSessionsLeaveTheFile(t *testing.T) {
+	t.Parallel()
+	const stores = 500 // their sessions fill several leaves
+	entries := puts(1, stores, 1)
+	for i, e := range entries {
+		e.Request.Origin = partition.StoreID(1 + i)
+	}
+	f := newTestFile(t, entries...)
+
+	end := func(origin partition.StoreID, v partition.ClusterVersion) *entry.Entry {
+		e := entry.NewSessionEnd(origin)
+		e.ClusterVersion = v
+		return e
+	}
+	ends := []*entry.Entry{end(1, partition.ClusterVersion4)} // below cluster version 5, the entry has no effect
+	for origin := partition.StoreID(2); origin <= stores+1; origin++ {
+		ends = append(ends, end(origin, partition.ClusterVersion5))
+	}
+	returned := put(stores+1, "key", "value")
+	f.flush(append(ends, returned)...)
+
+	stored, err := f.Requests()
+	if want := []partition.StoreID{1, returned.Request.Origin}; err != nil || !reflect.DeepEqual(stored.Origins(), want) {
+		t.Errorf("got the sessions of %v and %v, want %v", stored.Origins(), err, want)
+	}
+	if err := scrubOnce(f.File, 1, 1); err != nil {
+		t.Error(err)
+	}
+}
