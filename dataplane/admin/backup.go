@@ -8,21 +8,50 @@ import (
 	"net/http"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// This file contains the low-level requests behind "holdfast backup create" and "holdfast backup restore". To schedule
-// backups, use Client.ChangeSettings instead.
+// This file contains the backup schedule, and the low-level requests behind "holdfast backup create" and "holdfast
+// backup restore".
 
-// BackupSchedule returns the backup schedule, which is zero if there is none. It prefers the leader's view, because
-// another server may not have received the last change yet.
+// BackupSchedule returns the backup schedule, which is zero if there is none.
 func (c *Client) BackupSchedule(ctx context.Context) (partition.BackupSchedule, error) {
-	cluster, err := c.Cluster(ctx)
+	cluster, err := c.newestCluster(ctx)
 	if err != nil {
 		return partition.BackupSchedule{}, err
 	}
-	return cmp.Or(c.leaderView(ctx, cluster), cluster).Settings.Backup, nil
+	return cluster.Settings.Backup, nil
+}
+
+// ChangeBackupSchedule changes the fields of the backup schedule that are not nil. Below cluster version 5, the
+// coordinators can only replace the whole schedule, so a concurrent change may be lost until the upgrade is finished.
+func (c *Client) ChangeBackupSchedule(
+	ctx context.Context, change partition.BackupScheduleChange,
+) (*adminjson.Result, error) {
+	cluster, err := c.newestCluster(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if cluster.ClusterVersion >= partition.ClusterVersion5 {
+		return c.ChangeSettings(ctx, partition.SettingsChange{BackupChange: &change})
+	}
+
+	schedule, err := change.ApplyTo(cluster.Settings.Backup)
+	if err != nil {
+		return nil, withClass(ErrInvalid, err)
+	}
+	return c.ChangeSettings(ctx, partition.SettingsChange{Backup: &schedule})
+}
+
+// newestCluster prefers the leader's view, because another server may not have received the last change yet.
+func (c *Client) newestCluster(ctx context.Context) (*mapjson.Cluster, error) {
+	cluster, err := c.Cluster(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return cmp.Or(c.leaderView(ctx, cluster), cluster), nil
 }
 
 // BackupMetadata is the information that a backup stores besides the keys.

@@ -133,8 +133,14 @@ func (k *commandChecker) checkVersionChange(a *appliedCommand) {
 		k.checkVersionRaise(a.command, a.upgrade, a.after.ClusterVersion)
 	}
 
-	isTooOld := func(n partition.Node) bool { return n.HighestClusterVersion < a.after.ClusterVersion }
-	if !a.wasRestored && slices.ContainsFunc(a.after.Nodes, isTooOld) {
+	// Only a node that was replaced may be left behind. It stays in the map, but must not register again.
+	isRaised := a.after.ClusterVersion > a.before.ClusterVersion
+	isTooOld := func(n partition.Node) bool {
+		before, wasKnown := a.before.Node(n.ID)
+		hasRegistered := !wasKnown || before.Incarnation() != n.Incarnation()
+		return (isRaised || hasRegistered) && n.HighestClusterVersion < a.after.ClusterVersion
+	}
+	if !a.wasRestored && slices.ContainsFunc(a.after.RemainingNodes(), isTooOld) {
 		k.fail(violation.ClusterVersion, "after %T, the map has a node that does not know its cluster version", a.command)
 	}
 }

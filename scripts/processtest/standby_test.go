@@ -208,6 +208,27 @@ func TestNamedRestoreLeavesOutNothingSilently(t *testing.T) {
 	runBackup(t, nil, 0, "includes change files", append([]string{"delete", old.dir}, old.baseNames()...)...)
 }
 
+func TestConcurrentScheduleChangesBothTakeEffect(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Options{Coordinators: 3, Nodes: 1, Partitions: 2})
+	runBackup(t, c.Nodes, 0, "", "schedule", "set", "/mnt/a")
+
+	for n := 1; n <= 10; n++ {
+		var commands sync.WaitGroup
+		for _, flag := range []string{"--keep", "--keep-daily", "--keep-weekly"} {
+			commands.Go(func() {
+				if code, out := holdfastWithin(t, time.Minute, c.Nodes, "backup", "schedule", "set", flag, fmt.Sprint(n)); code != 0 {
+					t.Errorf("%s: exit code %d: %s", flag, code, out)
+				}
+			})
+		}
+		commands.Wait()
+
+		want := fmt.Sprintf("keeping the last %d, %d daily and %d weekly", n, n, n)
+		runBackup(t, c.Nodes, 0, want, "schedule", "set", "--rate=1MiB")
+	}
+}
+
 func TestScheduleKeepsTheSettingsThatAreNotGiven(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})

@@ -99,7 +99,7 @@ var clusterVersionRules = []rule{
 	{"4 cluster versions: the leader raises a cluster version that is held", byTest, []edit{{stateDir + "cluster_versions.go",
 		"case !c.ByOperator && (u.Held || u.Since != c.Since):", "case false:"}}},
 	{"4 cluster versions: a late proposal raises the cluster version", byTest, []edit{{stateDir + "cluster_versions.go",
-		"case c.To.ClusterVersion > max(c.From, u.Common):", "case false:"}}},
+		"case c.To.ClusterVersion > max(c.From, common):", "case false:"}}},
 	{"4 cluster versions: a duplicate proposal is applied", byTest, []edit{{stateDir + "cluster_versions.go",
 		"case c.From != t.old.ClusterVersion:", "case false:"}}},
 	{"4 cluster versions: an old binary registers", byTest, []edit{{stateDir + "cluster_versions.go",

@@ -92,6 +92,10 @@ func EncodeAt(clusterVersion partition.ClusterVersion, m Message) []byte {
 	if needsVersion4(m) {
 		clusterVersion = max(clusterVersion, partition.ClusterVersion4)
 	}
+	// A coordinator that forwards this request may not know yet that the cluster version was raised.
+	if r, ok := m.(AdminRequest); ok && r.Settings.BackupChange != nil {
+		clusterVersion = max(clusterVersion, partition.ClusterVersion5)
+	}
 
 	b := messages.Append(pack.Begin(clusterVersion), m)
 

@@ -92,3 +92,31 @@ func TestScheduleHasNoSecret(t *testing.T) {
 	}
 	c.mustApply(scheduleAt("s3://b/p?endpoint=https://host:9000&region=eu", 1))
 }
+
+func TestChangeOfScheduleKeepsOtherFields(t *testing.T) {
+	t.Parallel()
+	c := &cluster{t: t, m: New()}
+	c.mustApply(CreateCluster{
+		ClusterID: "a", Application: DataNodeApplication, ClusterVersion: partition.ClusterVersion5,
+		Settings: partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1},
+	})
+	change := func(change partition.BackupScheduleChange) Command {
+		change.Defaults = partition.BackupSchedule{Every: 60, KeepLast: 48}
+		return ChangeSettings{Change: partition.SettingsChange{BackupChange: &change}}
+	}
+
+	// Both commands were sent when there was no schedule.
+	c.mustApply(change(partition.BackupScheduleChange{URL: new("/a"), KeepLast: new(0), KeepDaily: new(7)}))
+	c.mustApply(change(partition.BackupScheduleChange{URL: new("/a"), KeepWeekly: new(4)}))
+	want := partition.BackupSchedule{URL: "/a", Every: 60, KeepDaily: 7, KeepWeekly: 4}
+	if got := c.m.Map().Settings.Backup; got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+
+	c.mustReject(change(partition.BackupScheduleChange{ChangesEvery: new(int64(61))}), ErrInvalid)
+	c.mustReject(change(partition.BackupScheduleChange{URL: new("")}), ErrInvalid)
+
+	// A late change must not turn the backups on again.
+	c.mustApply(ChangeSettings{Change: partition.SettingsChange{Backup: &partition.BackupSchedule{}}})
+	c.mustReject(change(partition.BackupScheduleChange{KeepDaily: new(1)}), ErrInvalid)
+}

@@ -13,8 +13,12 @@ import (
 )
 
 // The cluster version never decreases, because processes may already have written its formats. It is raised only if
-// every recorded process knows the new version, and a node that does not know it cannot register afterwards. No process
+// every remaining process knows the new version, and a node that does not know it cannot register afterwards. No process
 // therefore receives data that it cannot read.
+//
+// A node that was replaced, and has no replicas left, does not count, because most such nodes never return. Releases
+// below cluster version 5 do count it, and all releases must compute the same state from the same log. Upgrade.Common
+// therefore includes these nodes, and a command that leaves them out says so.
 //
 // Because no earlier release can run once the version is raised, the leader first waits for UpgradeDelay. The machine
 // checks the proposal again when it applies it, so that a late proposal cannot override a hold or a rollback.
@@ -48,6 +52,9 @@ type SetClusterVersion struct {
 	Since access.Time
 	// ByOperator means that an operator asked for the command. It then also releases a hold, and To may equal From.
 	ByOperator bool
+	// SkipsReplaced means that only the remaining nodes must know To. An earlier release would reject such a command
+	// while its peers accept it, so the entry has at least cluster version 5, which stops that release instead.
+	SkipsReplaced bool `cluster_version:"5"`
 }
 
 // HoldClusterVersion pins the cluster version until an operator sends SetClusterVersion.
@@ -64,24 +71,29 @@ type Upgrade struct {
 	Held         bool                     // only an operator raises the cluster version
 	Common       partition.ClusterVersion // the highest cluster version that all recorded processes know
 	Since        access.Time              // the time of the entry that last changed Common
+
+	// Ready and ReadySince are like Common and Since, for the remaining processes. They only tell the leader when to
+	// propose, so they are not replicated: after a snapshot, ReadySince begins at the snapshot's last entry.
+	Ready      partition.ClusterVersion `codec:"-"`
+	ReadySince access.Time              `codec:"-"`
 }
 
 // Upgrade returns the state that decides when the cluster version is raised.
 func (m *Machine) Upgrade() Upgrade { return m.bookkeeping.Upgrade }
 
-// processes returns all recorded coordinators, followed by all nodes.
-func (u Upgrade) processes(m *partition.Map) []ProcessClusterVersion {
-	all := slices.Grow(slices.Clone(u.Coordinators), len(m.Nodes))
-	for i := range m.Nodes {
-		all = append(all, ProcessClusterVersion{Name: string(m.Nodes[i].ID), Highest: m.Nodes[i].HighestClusterVersion})
+// processes returns all recorded coordinators, followed by the nodes.
+func (u Upgrade) processes(nodes []partition.Node) []ProcessClusterVersion {
+	all := slices.Grow(slices.Clone(u.Coordinators), len(nodes))
+	for i := range nodes {
+		all = append(all, ProcessClusterVersion{Name: string(nodes[i].ID), Highest: nodes[i].HighestClusterVersion})
 	}
 	return all
 }
 
-// Behind returns the highest cluster version that any process knows, and the processes that do not know it.
+// Behind returns the highest cluster version that any remaining process knows, and those that do not know it.
 func (u Upgrade) Behind(m *partition.Map) (highest partition.ClusterVersion, names []string) {
 	highest = m.ClusterVersion
-	all := u.processes(m)
+	all := u.processes(m.RemainingNodes())
 	for _, p := range all {
 		highest = max(highest, p.Highest)
 	}
@@ -94,31 +106,41 @@ func (u Upgrade) Behind(m *partition.Map) (highest partition.ClusterVersion, nam
 	return highest, names
 }
 
+// skipsReplaced reports whether only nodes that were replaced are behind the others.
+func (u Upgrade) skipsReplaced(m *partition.Map) bool {
+	return u.Ready > max(u.Common, m.ClusterVersion)
+}
+
 // RaiseAt returns when the leader will raise the cluster version, or false if it does not plan to.
 func (u Upgrade) RaiseAt(m *partition.Map) (access.Time, bool) {
-	isPlanned := u.Common > m.ClusterVersion && !u.Held
-	return u.Since + access.Time(UpgradeDelay.Milliseconds()), isPlanned
+	since := u.Since
+	if u.skipsReplaced(m) {
+		since = u.ReadySince
+	}
+	isPlanned := u.Ready > m.ClusterVersion && !u.Held
+	return since + access.Time(UpgradeDelay.Milliseconds()), isPlanned
 }
 
 // Due returns the command that raises the cluster version, and whether the leader should propose it now.
 func (u Upgrade) Due(m *partition.Map, now access.Time) (SetClusterVersion, bool) {
 	at, isPlanned := u.RaiseAt(m)
-	return SetClusterVersion{From: m.ClusterVersion, To: u.Common.Mark(), Since: u.Since}, isPlanned && now >= at
+	c := SetClusterVersion{From: m.ClusterVersion, To: u.Ready.Mark(), Since: u.Since, SkipsReplaced: u.skipsReplaced(m)}
+	return c, isPlanned && now >= at
 }
 
 // Finish returns an operator's command that raises the cluster version immediately and releases a hold. It fails if
-// only some of the processes know a higher cluster version.
+// only some of the remaining processes know a higher cluster version.
 func (u Upgrade) Finish(m *partition.Map) (SetClusterVersion, error) {
 	highest, behind := u.Behind(m)
-	isPartlyUpgraded := u.Common <= m.ClusterVersion && highest > m.ClusterVersion
+	isPartlyUpgraded := u.Ready <= m.ClusterVersion && highest > m.ClusterVersion
 	if isPartlyUpgraded {
 		slices.SortFunc(behind, sortorder.NaturalCompare)
 		return SetClusterVersion{}, fmt.Errorf("cluster version %d is unknown to %s: "+
 			"start them with the new release, or remove them from the cluster", highest, abbreviateNames(behind))
 	}
 
-	target := max(m.ClusterVersion, u.Common)
-	return SetClusterVersion{From: m.ClusterVersion, To: target.Mark(), ByOperator: true}, nil
+	to := max(m.ClusterVersion, u.Ready).Mark()
+	return SetClusterVersion{From: m.ClusterVersion, To: to, ByOperator: true, SkipsReplaced: u.skipsReplaced(m)}, nil
 }
 
 // abbreviateNames lists as many names as an event would, and counts the rest.
@@ -129,25 +151,54 @@ func abbreviateNames(names []string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(names[:maxEventNodes], ", "), len(names)-maxEventNodes)
 }
 
-// update recomputes Common after a command that may have changed it. Until a coordinator is recorded, Common
-// cannot exceed the current cluster version.
-func (u *Upgrade) update(m *partition.Map, now access.Time) {
+// commonVersion returns the highest cluster version that the coordinators and the given nodes know. Until a coordinator
+// is recorded, it cannot exceed the current cluster version.
+func (u Upgrade) commonVersion(m *partition.Map, nodes []partition.Node) partition.ClusterVersion {
 	common := m.ClusterVersion
 	if len(u.Coordinators) > 0 {
 		common = u.Coordinators[0].Highest
 	}
-	for _, p := range u.processes(m) {
+	for _, p := range u.Coordinators {
 		common = min(common, p.Highest)
 	}
+	for i := range nodes {
+		common = min(common, nodes[i].HighestClusterVersion)
+	}
+	return common
+}
 
-	if common != u.Common {
+// update recomputes Common after a command that may have changed it.
+func (u *Upgrade) update(m *partition.Map, now access.Time) {
+	if common := u.commonVersion(m, m.Nodes); common != u.Common {
 		u.Common = common
 		u.Since = now
 	}
 }
 
+// updateReady recomputes Ready, which also depends on where the replicas are.
+func (u *Upgrade) updateReady(m *partition.Map, now access.Time) {
+	// RemainingNodes reads all partitions, which is necessary only if a replaced node is the one that is behind.
+	ready := u.Common
+	isReplacedAndBehind := func(n partition.Node) bool {
+		return n.Membership == partition.Replaced && n.HighestClusterVersion < u.commonVersion(m, nil)
+	}
+	if slices.ContainsFunc(m.Nodes, isReplacedAndBehind) {
+		ready = u.commonVersion(m, m.RemainingNodes())
+	}
+
+	if ready != u.Ready {
+		u.Ready = ready
+		u.ReadySince = now
+	}
+}
+
 func (t *txn) setClusterVersion(c SetClusterVersion) error {
 	u := &t.bookkeeping.Upgrade
+	common := u.Common
+	if c.SkipsReplaced {
+		common = u.commonVersion(t.old, t.old.RemainingNodes())
+	}
+
 	switch {
 	case c.To.ClusterVersion < c.From:
 		return fmt.Errorf("set cluster version %d: %w: the cluster version never decreases",
@@ -155,9 +206,9 @@ func (t *txn) setClusterVersion(c SetClusterVersion) error {
 	case c.From != t.old.ClusterVersion:
 		return fmt.Errorf("set cluster version %d: %w: the cluster version is %d, not %d",
 			c.To.ClusterVersion, ErrStale, t.old.ClusterVersion, c.From)
-	case c.To.ClusterVersion > max(c.From, u.Common):
+	case c.To.ClusterVersion > max(c.From, common):
 		return fmt.Errorf("set cluster version %d: %w: a process knows only cluster version %d",
-			c.To.ClusterVersion, ErrStale, u.Common)
+			c.To.ClusterVersion, ErrStale, common)
 	case !c.ByOperator && (u.Held || u.Since != c.Since):
 		return fmt.Errorf("set cluster version %d: %w: "+
 			"the cluster version is held, or a process was rolled back meanwhile", c.To.ClusterVersion, ErrStale)
@@ -183,6 +234,16 @@ func (t *txn) recoverClusterVersion() {
 		t.clusterVersion = max(t.clusterVersion, t.bookkeeping.Frozen.Reports[i].ClusterVersion)
 	}
 	t.bookkeeping.Upgrade.Since = t.bookkeeping.Events.Now
+	t.bookkeeping.Upgrade.ReadySince = t.bookkeeping.Events.Now
+}
+
+// skipsReplaced reports whether a command is a SetClusterVersion with SkipsReplaced.
+func skipsReplaced(c Command) bool {
+	if admin, ok := c.(AdminCommand); ok {
+		c = admin.Command
+	}
+	set, ok := c.(SetClusterVersion)
+	return ok && set.SkipsReplaced
 }
 
 // checkOwnClusterVersion returns an error if a command raised the cluster version beyond what this binary knows.

@@ -143,6 +143,80 @@ func TestProcessCountsUntilItIsRemoved(t *testing.T) {
 	}
 }
 
+// withReplacedNode returns a cluster in which only n4 is behind. It has no replicas, and was replaced at time 3000.
+func withReplacedNode(t *testing.T) *cluster {
+	c := upgraded(t, newClusterVersion)
+	c.applyAt(2000, RegisterNode{Node: node(4)})
+	c.applyAt(3000, markReplaced(4, node(4).IncarnationNumber))
+	return c
+}
+
+func TestReplacedNodeDoesNotHoldBackClusterVersion(t *testing.T) {
+	t.Parallel()
+	c := withReplacedNode(t)
+	c.applyAt(5000, c.restartWith(1, newClusterVersion))
+	if _, behind := c.m.Upgrade().Behind(c.m.Map()); slices.Contains(behind, "n4") {
+		t.Errorf("got %v behind, want n4 left out", behind)
+	}
+	if _, isDue := c.m.Upgrade().Due(c.m.Map(), 2999+day); isDue {
+		t.Error("the cluster version is due before a day has passed")
+	}
+	due, isDue := c.m.Upgrade().Due(c.m.Map(), 3000+day)
+	if !isDue {
+		t.Fatalf("the cluster version is not due after a day: %+v", c.m.Upgrade())
+	}
+
+	// An earlier release must compute the same state, and must not apply the command with another result.
+	if got := c.m.Upgrade().Common; got >= newClusterVersion {
+		t.Errorf("the replicated state has the common version %d, want that of n4", got)
+	}
+	for _, command := range []Command{due, AdminCommand{ID: "a", Command: c.finish()}} {
+		entry, err := EncodeAt(partition.ClusterVersion4, command)
+		if format, _, _ := partition.ReadClusterVersion(entry); err != nil || format != partition.ClusterVersion5 {
+			t.Errorf("%T has cluster version %d and %v, want 5", command, format, err)
+		}
+	}
+
+	// A coordinator that starts from a snapshot may wait longer, but not less.
+	restored, err := Restore(c.m.Snapshot())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if at, isPlanned := restored.Upgrade().RaiseAt(restored.Map()); !isPlanned || at != 5000+day {
+		t.Errorf("after a snapshot: got %d and %t, want a day after its last entry", at, isPlanned)
+	}
+
+	c.mustApply(due)
+	if r := c.apply(c.restartWith(4, oldClusterVersion)); !errors.As(r.Err, new(*partition.ClusterVersionError)) {
+		t.Errorf("n4 returns with its old binary: got %v, want a ClusterVersionError", r.Err)
+	}
+	c.mustApply(c.restartWith(4, newClusterVersion))
+}
+
+func TestReplacedNodeCountsWhileItIsNeeded(t *testing.T) {
+	t.Parallel()
+	for name, meanwhile := range map[string]func(c *cluster){
+		"it has returned": func(c *cluster) { c.mustApply(c.restartWith(4, oldClusterVersion)) },
+		"it has a replica": func(c *cluster) {
+			c.mustApply(c.restartWith(4, newClusterVersion))
+			c.mustApply(c.restartWith(3, oldClusterVersion))
+			c.mustApply(markReplaced(3, c.nextIncarnation(3).Node.IncarnationNumber-1))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := withReplacedNode(t)
+			finish := c.finish()
+
+			meanwhile(c)
+			c.mustReject(finish, ErrStale)
+			if _, err := c.m.Upgrade().Finish(c.m.Map()); err == nil {
+				t.Error("the upgrade can be finished")
+			}
+		})
+	}
+}
+
 // A coordinator must reject a SetClusterVersion like the others, and stop only at one that is applied.
 func TestOldCoordinatorStopsWhenClusterVersionIsRaised(t *testing.T) {
 	t.Parallel()

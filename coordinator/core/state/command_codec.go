@@ -122,6 +122,9 @@ func EncodeAt(clusterVersion partition.ClusterVersion, c Command) ([]byte, error
 }
 
 func encode(clusterVersion partition.ClusterVersion, c Command) []byte {
+	if skipsReplaced(c) {
+		clusterVersion = max(clusterVersion, partition.ClusterVersion5)
+	}
 	return appendCommand(pack.Begin(formatFor(policyIn(c), clusterVersion)), c)
 }
 

@@ -141,6 +141,9 @@ func (m *Machine) apply(index uint64, c Command, operator string) Result {
 	if changesCoordinators || changesNodes {
 		m.bookkeeping.Upgrade.update(m.Map(), m.bookkeeping.Events.Now)
 	}
+	if changesCoordinators || changesNodes || t.partitions != nil {
+		m.bookkeeping.Upgrade.updateReady(m.Map(), m.bookkeeping.Events.Now)
+	}
 	if t.owners != nil {
 		m.bookkeeping.Owners = t.owners
 	}
@@ -402,6 +405,7 @@ func Restore(b []byte) (*Machine, error) {
 
 	m := &Machine{bookkeeping: *s.Bookkeeping}
 	m.current.Store(s.Map)
+	m.bookkeeping.Upgrade.updateReady(s.Map, m.bookkeeping.Events.Now)
 	return m, nil
 }
 

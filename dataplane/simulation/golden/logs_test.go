@@ -89,6 +89,12 @@ func TestScriptsTakeEffect(t *testing.T) {
 	if got := run(continuousBackupScript()).Backups.Continuous; got.Turn != "n2" || got.WindowFrom != 40 {
 		t.Errorf("got %+v, want the window of the second chain", got)
 	}
+	if got := run(scheduleChangeScript()).Settings.Backup; got.KeepWeekly != 4 || got.KeepDaily != 0 || got.Every != 3600 {
+		t.Errorf("got the schedule %+v, want the effects of the two valid changes", got)
+	}
+	if got := run(replacedNodeScript()).ClusterVersion; got != partition.LatestClusterVersion {
+		t.Errorf("got cluster version %d, want it raised despite the replaced node", got)
+	}
 	if got, _ := run(machineScript()).Node("n1"); got.Machine != "m1" {
 		t.Errorf("got the machine %q, want m1", got.Machine)
 	}

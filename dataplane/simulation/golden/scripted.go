@@ -250,6 +250,41 @@ func machineScript() []state.Command {
 	return script
 }
 
+// scheduleChangeScript creates a schedule from defaults, and changes single fields.
+func scheduleChangeScript() []state.Command {
+	script := dataNodeScript()
+	defaults := partition.BackupSchedule{Every: 3600, KeepLast: 48}
+	for _, change := range []partition.BackupScheduleChange{
+		{KeepDaily: new(7), Defaults: defaults}, // the URL is missing
+		{URL: new("/backups"), KeepLast: new(0), Defaults: defaults},
+		{KeepWeekly: new(4), ChangesEvery: new(int64(10)), Defaults: defaults},
+		{Every: new(int64(5))}, // the interval is below that of the changes
+	} {
+		script = append(script, state.ChangeSettings{Change: partition.SettingsChange{BackupChange: &change}})
+	}
+	return script
+}
+
+// replacedNodeScript raises the cluster version, although a replaced node does not know the new one.
+func replacedNodeScript() []state.Command {
+	const from = partition.LatestClusterVersion - 1
+	script := startScript(false)
+	create, _ := script[0].(state.CreateCluster) // every script begins with it
+	create.ClusterVersion = from
+	script[0] = create
+
+	old := scriptNode(n4)
+	old.HighestClusterVersion = from
+	raise := state.SetClusterVersion{From: from, To: partition.LatestClusterVersion.Mark(), ByOperator: true, SkipsReplaced: true}
+	return append(script,
+		state.RecordCoordinators{Coordinators: []state.ProcessClusterVersion{{Name: "c1", Highest: partition.LatestClusterVersion}}},
+		state.RegisterNode{Node: old},
+		raise, // the node is still active
+		state.SetMembership{Node: old.ID, Store: old.Store, IncarnationNumber: 1, Membership: partition.Replaced},
+		raise,
+	)
+}
+
 // continuousBackupScript passes the assignment of a continuous backup on, and then begins and ends two gaps.
 func continuousBackupScript() []state.Command {
 	schedule := &partition.BackupSchedule{URL: "/backups", Every: 3600, ChangesEvery: 10}
@@ -306,6 +341,7 @@ func scriptedLogs() (logs []raftLog, _ error) {
 		ownersScript(), ephemeralScript(), deletionsScript(), acceptedLogsScript(),
 		resignationScript(), machineScript(), continuousBackupScript(), issuersScript(),
 		standbyScript(), forcedStandbyScript(), abortedStandbyScript(), recoveredStandbyScript(),
+		scheduleChangeScript(), replacedNodeScript(),
 	}
 	for _, script := range scripts {
 		l, err := scriptedLog(script)
