@@ -26,9 +26,8 @@ const archives = "scripts/golden/testdata"
 
 func main() {
 	cli.Main("Write and check the files that each release leaves for later builds. Run it at the top of the repository.", &struct {
-		Check   checkCommand   `cmd:"" default:"1" help:"Read the files of all releases, and new ones with a build of the next cluster version."`
-		Write   writeCommand   `cmd:"" help:"Write the files of a release with bin/holdfast."`
-		Upgrade upgradeCommand `cmd:"" help:"Take the directories that are too old for this build through the previous release."`
+		Check checkCommand `cmd:"" default:"1" help:"Read the files of all releases, and new ones with a build of the next cluster version."`
+		Write writeCommand `cmd:"" help:"Write the files of a release with bin/holdfast."`
 	}{})
 }
 
@@ -136,7 +135,7 @@ func compress(dir string) ([]byte, error) {
 }
 
 // checkArchive checks the logs with this tool's packages, and the directories with a binary. It works below dir.
-// Directories that are too old must be rejected, and those in the file upgraded then take their place.
+// Directories from before 0.4.0 must be rejected, and those in the file upgraded then take their place.
 func checkArchive(ctx context.Context, binary, dir string, archive []byte, upgraded string) error {
 	dir, errDir := os.MkdirTemp(dir, "check-")
 	r, errZip := zip.NewReader(bytes.NewReader(archive), int64(len(archive)))
@@ -154,16 +153,33 @@ func checkArchive(ctx context.Context, binary, dir string, archive []byte, upgra
 	}
 
 	o := cluster.Options{Binary: binary, Dir: dir, Data: filepath.Join(dir, dataDir)}
-	if isTooOld(o.Data) {
+	if storedVersion(o.Data) < oldestOpened {
 		if err := checkRejection(ctx, o); err != nil {
 			return err
 		}
-		if err := extract(upgraded, o.Data); err != nil || isTooOld(o.Data) {
-			return errors.Join(errors.New("the directories are too old: run go run ./scripts/golden upgrade"), err)
+		if err := extract(upgraded, o.Data); err != nil {
+			return err
 		}
 		responses.BackupRequests = nil // an old binary cannot back up a cluster of a higher cluster version
 	}
-	return checkDirectories(ctx, o, &responses)
+
+	// The data must be whole both at its own cluster version, and after a restart at the newest one.
+	raised := cluster.Options{Binary: binary, Dir: filepath.Join(dir, "raise"), Data: filepath.Join(dir, "raised")}
+	if err := os.CopyFS(raised.Data, os.DirFS(o.Data)); err != nil {
+		return err
+	}
+	if err := checkDirectories(ctx, o, &responses); err != nil {
+		return err
+	}
+	if err := withCluster(ctx, raised, finishUpgrade); err != nil {
+		return err
+	}
+	raised.Dir = filepath.Join(dir, "restart") // each cluster creates its own certificates
+	responses.BackupRequests = nil
+	if err := checkDirectories(ctx, raised, &responses); err != nil {
+		return fmt.Errorf("after holdfast upgrade finish: %w", err)
+	}
+	return nil
 }
 
 func writeJSON(path string, v any) error {

@@ -5,74 +5,36 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/scripts/internal/cli"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// A build rejects the directories of releases before the previous one. But an upgrade converts nothing, so a cluster
-// that has gone through each release still has old Raft entries and old files. testdata/upgraded contains the
-// directories of each old archive after such upgrades, and they must give the responses of the original.
+// A build rejects the directories of 0.2.0 and 0.3.0. But an upgrade converts nothing, so a cluster that has gone
+// through 0.4.0 still has their Raft entries and files. testdata/upgraded contains the directories of these two
+// archives after that upgrade, and they must give the responses of the original.
+
+// oldestOpened is the cluster version of 0.4.0, whose directories every later release must open. It does not follow
+// partition.OldestSupportedClusterVersion, so that the check fails if that constant is raised.
+const oldestOpened = 4
 
 func upgradedPath(archive string) string {
 	return filepath.Join(archives, "upgraded", filepath.Base(archive))
 }
 
-type upgradeCommand struct {
-	Binary string `arg:"" type:"existingfile" help:"The binary of the previous release."`
-}
-
-// Run brings testdata/upgraded to the oldest supported cluster version.
-func (c *upgradeCommand) Run(ctx context.Context) error {
-	paths, err := filepath.Glob(filepath.Join(archives, "*.zip"))
-	if err != nil {
-		return err
-	}
-	for _, path := range paths {
-		if err := cli.InDirectory("", false, func(dir string) error { return c.upgrade(ctx, path, dir) }); err != nil {
-			return fmt.Errorf("%s: %w", path, err)
-		}
-	}
-	return nil
-}
-
-// upgrade continues with the result of an archive's last upgrade, if there was one. It works below dir.
-func (c *upgradeCommand) upgrade(ctx context.Context, path, dir string) error {
-	content := filepath.Join(dir, "content")
-	data := filepath.Join(content, dataDir)
-	err := extract(upgradedPath(path), data)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = extract(path, content)
-	}
-	if err != nil || !isTooOld(data) {
-		return err
-	}
-
-	if err := withCluster(ctx, cluster.Options{Binary: c.Binary, Dir: dir, Data: data}, finishUpgrade); err != nil {
-		return err
-	}
-	if err := os.RemoveAll(filepath.Join(data, "n1", "reserve")); err != nil { // the node creates it again
-		return err
-	}
-
-	archive, err := compress(data)
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(upgradedPath(path), archive, 0o644)
-}
-
+// finishUpgrade raises the cluster version of the directories to the highest one that the binary knows.
 func finishUpgrade(ctx context.Context, c *cluster.Cluster) error {
 	return c.Wait(ctx, "both directories have the new cluster version", func(ctx context.Context) error {
-		err := c.Send(ctx, cluster.FinishUpgrade())
-		if err == nil && isTooOld(c.Options.Data) {
-			return partition.ErrUpgradeSkipped
+		var described mapjson.Cluster
+		err := errors.Join(c.Send(ctx, cluster.FinishUpgrade()), c.Coordinators[0].Get(ctx, "/v1/cluster", &described))
+		want := max(described.ClusterVersion, partition.LatestClusterVersion)
+		if got := storedVersion(c.Options.Data); err == nil && got < want {
+			return fmt.Errorf("a directory has cluster version %d, want %d", got, want)
 		}
 		return err
 	})
@@ -87,15 +49,13 @@ func extract(path, dir string) error {
 	return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, r), r.Close())
 }
 
-// isTooOld reports whether the coordinator or the node has recorded a cluster version that this build does not serve.
-func isTooOld(data string) bool {
-	for _, file := range []string{"c1/member.json", "n1/store.json"} {
-		var mark partition.ClusterVersionMark
-		if readJSON(filepath.Join(data, file), &mark) == nil && mark.ClusterVersion.CheckSupported() != nil {
-			return true
-		}
-	}
-	return false
+// storedVersion returns the lower of the cluster versions that the coordinator and the node have recorded. It returns
+// zero if either has none.
+func storedVersion(data string) partition.ClusterVersion {
+	var coordinator, node partition.ClusterVersionMark
+	_ = readJSON(filepath.Join(data, "c1", "member.json"), &coordinator) // an error leaves zero
+	_ = readJSON(filepath.Join(data, "n1", "store.json"), &node)
+	return min(coordinator.ClusterVersion, node.ClusterVersion)
 }
 
 // checkRejection checks that both servers exit, name the way to upgrade, and leave their directories unchanged.
