@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"iter"
 	"net/http"
@@ -132,7 +133,7 @@ type listItem struct {
 
 func (j *listItem) item() Item {
 	item := Item{
-		Key:             string(j.Bytes()),
+		Key:             j.Text,
 		ETag:            j.ETag,
 		Size:            j.Size,
 		Value:           j.ValueBase64,
@@ -140,6 +141,9 @@ func (j *listItem) item() Item {
 		ContentEncoding: j.ContentEncoding,
 	}
 
+	if j.Base64 != nil {
+		item.Key = string(j.Base64)
+	}
 	if j.Value != nil {
 		item.Value = []byte(*j.Value)
 	}
@@ -158,6 +162,12 @@ type listPage struct {
 	Next                 string     `json:"next"`
 	NextBase64           []byte     `json:"next_base64"`
 	Deleted              int        `json:"deleted"` // set in place of Items for DeletePrefix
+}
+
+// reserveItems makes room for the items of a body, because growing the slice would take a fifth of a list's time.
+// The number is only an estimate.
+func (p *listPage) reserveItems(body []byte) {
+	p.Items = make([]listItem, 0, bytes.Count(body, []byte(`{"key`)))
 }
 
 // nextKey returns the key after which the next page begins, or "" if this is the last page.

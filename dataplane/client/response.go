@@ -164,7 +164,7 @@ func parseRetryAfter(h http.Header) time.Duration {
 // tolerantJSON accepts what encoding/json accepts. Not looking for duplicate names is also faster.
 var tolerantJSON = json.JoinOptions(jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
 
-// decodeJSON decodes what a server has sent, about three times as fast as encoding/json. It ignores unknown fields,
+// decodeJSON decodes what a server has sent, about twice as fast as encoding/json. It ignores unknown fields,
 // but matches names exactly, so every field needs a tag.
 func decodeJSON(data []byte, out any) error { return json.Unmarshal(data, out, tolerantJSON) }
 
@@ -176,6 +176,9 @@ func doJSON[T any](ctx context.Context, c *Client, op *operation) (*T, ResponseI
 	}
 
 	out := new(T)
+	if page, isList := any(out).(*listPage); isList {
+		page.reserveItems(resp.body)
+	}
 	if err := decodeJSON(resp.body, out); err != nil {
 		return nil, resp.info, &Error{
 			Operation: op.name,

@@ -61,6 +61,9 @@ func (it *Iterator) Close() {
 	}
 }
 
+// IsOpen reports whether the iterator has begun, and is not closed yet.
+func (it *Iterator) IsOpen() bool { return it.tx != nil }
+
 // Key returns the current key, or nil at the end. The key is valid until the next Seek or Next.
 func (it *Iterator) Key() []byte { return it.key }
 
