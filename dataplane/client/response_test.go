@@ -1,10 +1,14 @@
 package client
 
 import (
+	"encoding"
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"strings"
 	"testing"
+
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // The fast decoder must agree with encoding/json on any keys and values, and ignore the fields of later releases.
@@ -32,4 +36,48 @@ func FuzzDecodeJSON(f *testing.F) {
 			t.Errorf("%q: got %+v, want %+v", body, got, want)
 		}
 	})
+}
+
+// The decoder matches names exactly, and supports fewer types than encoding/json: time.Duration is not among them.
+func TestEveryFieldOfAResponseIsDecoded(t *testing.T) {
+	t.Parallel()
+	for _, response := range []any{
+		batchResponse{}, listPage{}, nodeAddresses{}, txnResponse{}, watchMessage{},
+		mapjson.Cluster{}, mapjson.Location{}, mapjson.Nodes{}, mapjson.Partitions{},
+	} {
+		checkDecodable(t, reflect.TypeOf(response))
+	}
+}
+
+// checkDecodable checks that all fields within a type have tags, and that the decoder accepts their zero values.
+func checkDecodable(t *testing.T, typ reflect.Type) {
+	t.Helper()
+	switch out := reflect.New(typ).Interface(); out.(type) {
+	case json.Unmarshaler, encoding.TextUnmarshaler:
+		return
+	default:
+		encoded, err := json.Marshal(out)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := decodeJSON(encoded, out); err != nil && typ.Kind() != reflect.Struct {
+			t.Errorf("%v: %v", typ, err)
+		}
+	}
+
+	switch typ.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Map:
+		checkDecodable(t, typ.Elem())
+	case reflect.Struct:
+		if err := decodeJSON([]byte("{}"), reflect.New(typ).Interface()); err != nil {
+			t.Errorf("%v: %v", typ, err)
+		}
+		for field := range typ.Fields() {
+			if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); name == "" && !field.Anonymous {
+				t.Errorf("%v.%s has no name in its tag", typ, field.Name)
+			}
+			checkDecodable(t, field.Type)
+		}
+	default:
+	}
 }
