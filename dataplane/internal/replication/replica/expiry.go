@@ -125,7 +125,8 @@ func (r *replica) sweepExpired(limit int) int {
 		return len(freed)
 	}
 
-	r.expiryCredit = 0 // what this sweep does not use is not saved for a mass expiry
+	credit := r.expiryCredit
+	r.expiryCredit = 0 // without a backlog, credit is not saved for a mass expiry
 	next := r.state.NextExpiry()
 	if next == entry.Never {
 		return 0
@@ -144,6 +145,11 @@ func (r *replica) sweepExpired(limit int) int {
 	}
 	for _, key := range keys {
 		r.sweepKey(key)
+	}
+
+	// Storage holds back the keys whose pages it must read first, so their credit remains for a later sweep.
+	if next = r.state.NextExpiry(); next != entry.Never && next <= r.loggedNow() {
+		r.expiryCredit = max(0, credit-len(keys))
 	}
 	return len(keys)
 }

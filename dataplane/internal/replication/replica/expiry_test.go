@@ -302,6 +302,29 @@ func TestSweepKeepsUpWithWrites(t *testing.T) {
 	}
 }
 
+func TestSweepKeepsUpWhenPagesAreCold(t *testing.T) {
+	t.Parallel()
+	const writesPerTick, ttlTicks, tick = 3 * defaultExpiryBatch, 2, 25 * time.Millisecond
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	state := c.nodes["n1"].state
+
+	for i := range 20 * writesPerTick {
+		key := fmt.Sprint(i)
+		put := c.operation(key, Put, key, "v")
+		put.TTL = ttlTicks * tick
+		c.do("n1", put)
+		if (i+1)%writesPerTick == 0 {
+			state.isCold = !state.isCold // each sweep uses up the pages that were read for it
+			c.advance(tick)
+		}
+	}
+
+	if got, want := len(state.values), (ttlTicks+2)*writesPerTick; got > want {
+		t.Errorf("got %d stored values, want at most the %d of the last ticks", got, want)
+	}
+}
+
 func TestGroupsWithBacklogShareExpiryRate(t *testing.T) {
 	t.Parallel()
 	c := clusterWithShortTTL(t)

@@ -23,6 +23,8 @@ type testState struct {
 	loggedNow   entry.LoggedTime // for readers: about the current time
 	hash        uint64
 
+	isCold bool // Expired returns no keys, like a storage that must read their pages first
+
 	hasRetainedLog bool // without it, learners that are far behind need a snapshot
 	retained       *entry.Run
 }
@@ -51,6 +53,9 @@ func (s *testState) NextExpiry() (next entry.LoggedTime) {
 }
 
 func (s *testState) Expired(by entry.LoggedTime, most int) (keys [][]byte, err error) {
+	if s.isCold {
+		return nil, nil
+	}
 	for _, k := range slices.Sorted(maps.Keys(s.values)) {
 		if e := s.values[k]; e.Expires != 0 && e.Expires <= by && len(keys) < most {
 			keys = append(keys, e.Key)
