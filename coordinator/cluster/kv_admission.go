@@ -26,6 +26,11 @@ const (
 // errOverloaded means that a request had no effect, because it has waited at the primary for maxQueueTime.
 var errOverloaded = errors.New("the replicas are overloaded: earlier requests are still waiting")
 
+// withQueueDeadline limits the waits of a request at its primary. The context's cause is then errOverloaded.
+func withQueueDeadline(ctx context.Context, queuedAt time.Time) (context.Context, context.CancelFunc) {
+	return context.WithDeadlineCause(ctx, queuedAt.Add(maxQueueTime), errOverloaded)
+}
+
 // admission keeps a primary from sending a server more writes than its Storage can take.
 //
 // Every partition may have a write in flight. If a Storage commits them one by one, the last of 256 waits for
@@ -33,7 +38,8 @@ var errOverloaded = errors.New("the replicas are overloaded: earlier requests ar
 // writes in flight at each server as that server has finished within the last targetLatency. By Little's law, they
 // then take about that long, and the others wait here, where they can still be rejected without any effect.
 //
-// The limit doubles with each round trip while the server keeps up.
+// The limit doubles with each round trip while the server keeps up. Only a write that has changed the Storage counts as
+// finished, because the others do not pass through its queue.
 type admission struct {
 	self NodeID
 
@@ -46,12 +52,50 @@ func newAdmission(self NodeID) *admission {
 	return &admission{self: self, windows: map[NodeID]*window{}}
 }
 
-// window is the state of admission for one server. Its amounts are costs.
+// window is the state of admission for one server. It limits both the number of writes and their cost, because a
+// Storage may be bound by either: one that stores a large value quickly may still be slow for as many small ones.
 type window struct {
-	inFlight  int
-	finished  float64 // decays exponentially, with targetLatency as its time constant
-	updated   time.Time
-	isFailing bool // the last write has timed out, so the writes that wait must find that out too
+	writes, cost gauge
+	updated      time.Time
+	isFailing    bool // the last write has timed out, so the writes that wait must find that out too
+}
+
+// gauge measures the writes of a window in one unit.
+type gauge struct {
+	inFlight int
+	finished float64 // decays exponentially, with targetLatency as its time constant
+}
+
+func (g *gauge) isFull(minLimit int) bool { return g.inFlight >= max(minLimit, int(g.finished)) }
+
+func (w *window) occupy(t *ticket) {
+	w.writes.inFlight++
+	w.cost.inFlight += t.cost
+}
+
+func (w *window) vacate(t *ticket) {
+	w.writes.inFlight--
+	w.cost.inFlight -= t.cost
+}
+
+// writeResult is what a write has shown about a server's Storage.
+type writeResult uint8
+
+const (
+	writeSkipped writeResult = iota // the server has rejected the write, or already had its value
+	writeStored
+	writeTimedOut // the primary has stopped waiting, because of its own limit or because the server is suspected
+)
+
+func resultOfWrite(isUnchanged bool, err error, hasTimedOut bool) writeResult {
+	switch {
+	case hasTimedOut:
+		return writeTimedOut
+	case err == nil && !isUnchanged:
+		return writeStored
+	default:
+		return writeSkipped
+	}
 }
 
 // ticket is the place of one write in the windows of some servers.
@@ -99,14 +143,14 @@ func (a *admission) admit(ctx context.Context, m *Map, servers []NodeID, change 
 func (a *admission) tryAdmit(t *ticket, now time.Time) bool {
 	isFull := func(server NodeID) bool {
 		w := a.window(server, now)
-		return !w.isFailing && w.inFlight >= max(t.minLimit, int(w.finished))
+		return !w.isFailing && (w.writes.isFull(t.minLimit) || w.cost.isFull(t.minLimit))
 	}
 	if isFull(a.self) || slices.ContainsFunc(t.servers, isFull) {
 		return false
 	}
 
 	for _, server := range t.servers {
-		a.windows[server].inFlight += t.cost
+		a.windows[server].occupy(t)
 	}
 	close(t.admitted)
 	return true
@@ -121,7 +165,9 @@ func (a *admission) window(server NodeID, now time.Time) *window {
 	}
 
 	if elapsed := now.Sub(w.updated); elapsed > 0 {
-		w.finished *= math.Exp(-elapsed.Seconds() / targetLatency.Seconds())
+		decay := math.Exp(-elapsed.Seconds() / targetLatency.Seconds())
+		w.writes.finished *= decay
+		w.cost.finished *= decay
 		w.updated = now
 	}
 	return w
@@ -129,7 +175,7 @@ func (a *admission) window(server NodeID, now time.Time) *window {
 
 // finish records the result of a write at one server, and frees its place there. It ignores a nil ticket, and a
 // server that the ticket does not occupy.
-func (a *admission) finish(t *ticket, server NodeID, hasTimedOut bool) {
+func (a *admission) finish(t *ticket, server NodeID, result writeResult) {
 	if t == nil {
 		return
 	}
@@ -144,14 +190,20 @@ func (a *admission) finish(t *ticket, server NodeID, hasTimedOut bool) {
 
 	now := time.Now()
 	w := a.window(server, now)
-	w.inFlight -= t.cost
-	w.finished += float64(t.cost)
-	w.isFailing = hasTimedOut
+	w.vacate(t)
+	if result == writeStored {
+		w.writes.finished++
+		w.cost.finished += float64(t.cost)
+	}
+	w.isFailing = result == writeTimedOut
 	a.admitWaiting(now)
 }
 
 // release ends the wait of a ticket, or frees the places that it still occupies. It ignores a nil ticket.
-func (a *admission) release(t *ticket) {
+func (a *admission) release(t *ticket) { a.releaseExcept(t, nil) }
+
+// releaseExcept is like release, but the ticket keeps its places at some servers.
+func (a *admission) releaseExcept(t *ticket, kept []*Node) {
 	if t == nil {
 		return
 	}
@@ -165,14 +217,17 @@ func (a *admission) release(t *ticket) {
 		return
 	}
 
-	if len(t.servers) == 0 {
-		return
+	occupied := len(t.servers)
+	t.servers = slices.DeleteFunc(t.servers, func(server NodeID) bool {
+		isKept := slices.ContainsFunc(kept, func(n *Node) bool { return n.ID == server })
+		if !isKept {
+			a.windows[server].vacate(t)
+		}
+		return !isKept
+	})
+	if len(t.servers) < occupied {
+		a.admitWaiting(time.Now())
 	}
-	for _, server := range t.servers {
-		a.windows[server].inFlight -= t.cost
-	}
-	t.servers = nil
-	a.admitWaiting(time.Now())
 }
 
 // admitWaiting admits the writes that have room now. Each partition has at most one that waits. The caller holds mu.

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -28,8 +29,33 @@ func commitSerially(w *kvCluster, s *kvServer, delay time.Duration) {
 // putResults counts the results of writes.
 type putResults struct{ stored, rejected, unknown atomic.Int64 }
 
-// putFor lets callers write distinct keys, at all servers, for a while.
-func putFor(w *kvCluster, callers int, d time.Duration) *putResults {
+// writeFunc makes the i-th write of a caller.
+type writeFunc func(ctx context.Context, s *kvServer, caller, i int) error
+
+func putNewKey(ctx context.Context, s *kvServer, caller, i int) error {
+	return s.Put(ctx, fmt.Sprint(caller, "/", i), []byte("value"))
+}
+
+func putHotKey(ctx context.Context, s *kvServer, caller, i int) error {
+	return s.Put(ctx, "hot", fmt.Append(nil, caller, i))
+}
+
+func putSomeLargeValues(ctx context.Context, s *kvServer, caller, i int) error {
+	if caller%32 != 0 {
+		return putNewKey(ctx, s, caller, i)
+	}
+	return s.Put(ctx, fmt.Sprint(caller, "/", i), make([]byte, cluster.MaxValueBytes))
+}
+
+func deleteMostlyMissingKeys(ctx context.Context, s *kvServer, caller, i int) error {
+	if (caller+i)%4 == 0 {
+		return putNewKey(ctx, s, caller, i)
+	}
+	return s.Delete(ctx, fmt.Sprint(caller, "/", i))
+}
+
+// putFor lets callers write at all servers for a while.
+func putFor(w *kvCluster, callers int, d time.Duration, write writeFunc) *putResults {
 	results := &putResults{}
 	servers := w.all()
 	end := time.Now().Add(d)
@@ -37,7 +63,7 @@ func putFor(w *kvCluster, callers int, d time.Duration) *putResults {
 	for caller := range callers {
 		running.Go(func() {
 			for i := 0; time.Now().Before(end); i++ {
-				err := servers[caller%len(servers)].Put(w.t.Context(), fmt.Sprint(caller, "/", i), []byte("value"))
+				err := write(w.t.Context(), servers[caller%len(servers)], caller, i)
 				switch {
 				case err == nil:
 					results.stored.Add(1)
@@ -58,11 +84,14 @@ func TestSaturatedStorageLooksHealthy(t *testing.T) {
 	const commitTime, duration = 20 * time.Millisecond, 12 * time.Second
 	for name, test := range map[string]struct {
 		slowServers, callers int
+		write                writeFunc
 		wantsRejections      bool
 	}{
-		"callers wait":             {slowServers: 3, callers: 128},
-		"one server is slow":       {slowServers: 1, callers: 128},
-		"too many callers to wait": {slowServers: 3, callers: 800, wantsRejections: true},
+		"callers wait":               {slowServers: 3, callers: 128, write: putNewKey},
+		"one server is slow":         {slowServers: 1, callers: 128, write: putNewKey},
+		"too many callers to wait":   {slowServers: 3, callers: 800, write: putNewKey, wantsRejections: true},
+		"some values are large":      {slowServers: 3, callers: 128, write: putSomeLargeValues},
+		"most writes change nothing": {slowServers: 3, callers: 128, write: deleteMostlyMissingKeys},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -73,7 +102,7 @@ func TestSaturatedStorageLooksHealthy(t *testing.T) {
 				}
 				before := w.g.Leader().Map()
 
-				results := putFor(w, test.callers, duration)
+				results := putFor(w, test.callers, duration, test.write)
 
 				if got := w.g.Leader().Map().Version; got != before.Version {
 					t.Errorf("the map has changed %d times, want no failover", got-before.Version)
@@ -95,22 +124,51 @@ func TestSaturatedStorageLooksHealthy(t *testing.T) {
 // A Storage that is slow to reply, but takes many writes at once, is not saturated.
 func TestConcurrentStorageIsNotThrottled(t *testing.T) {
 	t.Parallel()
+	for _, hasDeadServer := range []bool{false, true} {
+		t.Run(fmt.Sprint("hasDeadServer=", hasDeadServer), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				const callers, latency, duration = 64, 100 * time.Millisecond, 5 * time.Second
+				w := newKVCluster(t, 3, partition.Settings{Partitions: 256, ReplicationFactor: 3})
+				for _, s := range w.all() {
+					s.storage.beforeApply.Store(new(func() error {
+						w.sleep(latency)
+						return nil
+					}))
+				}
+
+				if hasDeadServer { // it remains a learner of all partitions
+					w.kill(w.any())
+					w.sleep(15 * time.Second)
+				}
+
+				results := putFor(w, callers, duration, putNewKey)
+
+				// A write waits for the secondaries and then for the primary, and sometimes for another one of its partition.
+				const unlimited = callers * int64(duration/(2*latency))
+				if got := results.stored.Load(); got < unlimited*2/3 {
+					t.Errorf("%d writes were stored, want nearly %d", got, unlimited)
+				}
+			})
+		})
+	}
+}
+
+func TestWaitForHotKeyEndsInRejection(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const callers, latency, duration = 64, 100 * time.Millisecond, 5 * time.Second
-		w := newKVCluster(t, 3, partition.Settings{Partitions: 256, ReplicationFactor: 3})
+		w := newKVCluster(t, 3, partition.Settings{Partitions: 4, ReplicationFactor: 3})
 		for _, s := range w.all() {
-			s.storage.beforeApply.Store(new(func() error {
-				w.sleep(latency)
-				return nil
-			}))
+			commitSerially(w, s, 100*time.Millisecond)
 		}
 
-		results := putFor(w, callers, duration)
+		results := putFor(w, 100, time.Second, putHotKey)
 
-		// A write waits for the secondaries and then for the primary, and sometimes for another one of its partition.
-		const unlimited = callers * int64(duration/(2*latency))
-		if got := results.stored.Load(); got < unlimited*2/3 {
-			t.Errorf("%d writes were stored, want nearly %d", got, unlimited)
+		if got := results.unknown.Load(); got > 0 {
+			t.Errorf("%d writes have an unknown outcome", got)
+		}
+		if results.rejected.Load() == 0 {
+			t.Error("no write was rejected")
 		}
 	})
 }

@@ -139,8 +139,8 @@ func (r *kvReplica) get(ctx context.Context, at origin, key string) (stored Chan
 
 // apply stores an update from the primary. It skips the write and its sync if the value is already stored, which is
 // the usual case when the primary replicates the value of a read.
-func (r *kvReplica) apply(ctx context.Context, update *kvRequest) error {
-	return r.withAccepted(ctx, update.Origin, func() error {
+func (r *kvReplica) apply(ctx context.Context, update *kvRequest) (isUnchanged bool, err error) {
+	err = r.withAccepted(ctx, update.Origin, func() error {
 		if update.Sequence <= r.sequence {
 			return errSuperseded
 		}
@@ -154,11 +154,13 @@ func (r *kvReplica) apply(ctx context.Context, update *kvRequest) error {
 		if err != nil {
 			return err
 		}
-		if stored.hasSameValue(&change) {
+		isUnchanged = stored.hasSameValue(&change)
+		if isUnchanged {
 			return nil
 		}
 		return r.k.storage.apply(r.name, change)
 	})
+	return isUnchanged, err
 }
 
 // readPage returns a page for a learner. It waits for its turn, so that the page includes every write that the

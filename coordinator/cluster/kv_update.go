@@ -211,11 +211,14 @@ func (k *kv) computeAndSwap(
 // serveWithLock runs a request at the key's primary, and locks or unlocks the key as the request requires.
 func (k *kv) serveWithLock(ctx context.Context, p *Partition, r *kvRequest) (Change, error) {
 	key := r.Change.Key
+	queuedAt := time.Now()
 	switch r.Kind {
 	case writeRequest: // a Put waits too, or a stream of them would starve the updates of its key
+		queued, cancel := withQueueDeadline(ctx, queuedAt)
+		defer cancel()
 		id := randomID()
-		if err := k.locks.lock(ctx, key, id); err != nil {
-			return Change{}, err
+		if err := k.locks.lock(queued, key, id); err != nil {
+			return Change{}, context.Cause(queued)
 		}
 		defer k.locks.unlock(key, id)
 
@@ -224,7 +227,7 @@ func (k *kv) serveWithLock(ctx context.Context, p *Partition, r *kvRequest) (Cha
 		if err := k.locks.lock(ctx, key, id); err != nil {
 			return Change{}, err
 		}
-		stored, err := k.serveAsPrimary(ctx, p, r)
+		stored, err := k.serveAsPrimary(ctx, p, r, time.Now()) // an Update may wait longer for its lock
 		if err != nil {
 			k.locks.unlock(key, id)
 			return Change{}, err
@@ -241,7 +244,7 @@ func (k *kv) serveWithLock(ctx context.Context, p *Partition, r *kvRequest) (Cha
 
 	default: // a read needs no lock
 	}
-	return k.serveAsPrimary(ctx, p, r)
+	return k.serveAsPrimary(ctx, p, r, queuedAt)
 }
 
 // unlockMovedKeys unlocks the keys that have another primary now. Their updates continue there, so the requests that
