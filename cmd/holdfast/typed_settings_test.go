@@ -23,6 +23,7 @@ func TestSettingsThatCannotWorkAreRefused(t *testing.T) {
 		{"--allowed-hosts", ".example.com", "can never match"},
 		{"--allowed-hosts", "kv.example.com/", "can never match"},
 		{"--allowed-hosts", "*,KV.example.com.,kv_1:443,10.0.0.1,::1,[::1]:7070", ""},
+		{"--allowed-hosts", "kv.example.com:*,*:7070", ""},
 		{"--coordinators", "c1=127.0.0.1:7081", `such as "127.0.0.1:7081", without an ID`},
 	} {
 		line, err := parseArgs(t, "node", "--id=n1", "--coordinators=a:1", "--data-dir", t.TempDir(), test.flag, test.value)

@@ -47,14 +47,16 @@ func New(hosts ...string) *Guard {
 	return g
 }
 
-// hostPattern matches a host name with an optional port.
-var hostPattern = regexp.MustCompile(`^[\w-]+(\.[\w-]+)*\.?(:\d+)?$`)
+// hostPattern matches what hostName returns for a host name, for "*", and for an empty entry.
+var hostPattern = regexp.MustCompile(`^([\w-]+(\.[\w-]+)*|\*|)$`)
 
 // ValidateHosts returns an error for a host that no request can name, such as a URL or a pattern.
 func ValidateHosts(hosts []string) error {
 	for _, host := range hosts {
-		_, err := netip.ParseAddr(strings.Trim(hostName(host), "[]"))
-		if isAddress := err == nil; isAddress || host == "" || host == "*" || hostPattern.MatchString(host) {
+		name := hostName(host) // like New, this ignores any port, even "*"
+		_, err := netip.ParseAddr(strings.Trim(name, "[]"))
+		isURL := strings.Contains(host, "/") // its scheme would pass for the name
+		if !isURL && (err == nil || hostPattern.MatchString(name)) {
 			continue
 		}
 		return fmt.Errorf("allowed-hosts: %q can never match: want a host name such as kv.example.com, "+
