@@ -146,8 +146,13 @@ func printJSON(w io.Writer, value any) error { return encodeJSON(w, value, "  ")
 func printJSONLine(w io.Writer, value any) error { return encodeJSON(w, value, "") }
 
 func encodeJSON(w io.Writer, value any, indent string) error {
-	encoder := json.NewEncoder(w)
+	var text strings.Builder
+	encoder := json.NewEncoder(&text)
 	encoder.SetIndent("", indent)
 	encoder.SetEscapeHTML(false)
-	return encoder.Encode(value)
+	if err := encoder.Encode(value); err != nil {
+		return err
+	}
+	_, err := io.WriteString(w, safeJSON(text.String()))
+	return err
 }

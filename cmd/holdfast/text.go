@@ -74,8 +74,29 @@ func safeText(text string) string {
 }
 
 func isSafeText(text string) bool {
-	changesLayout := func(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Zl, unicode.Zp, unicode.Bidi_Control) }
 	return utf8.ValidString(text) && !strings.ContainsFunc(text, changesLayout)
+}
+
+func changesLayout(r rune) bool {
+	return unicode.In(r, unicode.Cc, unicode.Zl, unicode.Zp, unicode.Bidi_Control)
+}
+
+// safeJSON escapes the characters that safeText would quote, but that JSON allows in a string. It keeps the meaning.
+func safeJSON(text string) string {
+	isUnsafe := func(r rune) bool { return r > '~' && changesLayout(r) }
+	if !strings.ContainsFunc(text, isUnsafe) {
+		return text
+	}
+
+	var escaped strings.Builder
+	for _, r := range text {
+		if isUnsafe(r) {
+			fmt.Fprintf(&escaped, `\u%04x`, r)
+		} else {
+			escaped.WriteRune(r)
+		}
+	}
+	return escaped.String()
 }
 
 // safeDocument is like safeText, for text that is printed alone and may therefore have lines and tabs.

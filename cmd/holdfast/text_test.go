@@ -67,6 +67,25 @@ func TestOnlyUnsafeTextIsQuoted(t *testing.T) {
 	}
 }
 
+func TestJSONCannotControlTheTerminal(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	if err := printJSON(&out, []string{"é\x1b\x7f\u009b2J\u202e\\\u0085"}); err != nil {
+		t.Fatal(err)
+	}
+	if want := "[\n  " + `"é\u001b\u007f\u009b2J\u202e\\\u0085"` + "\n]\n"; out.String() != want {
+		t.Errorf("got %q, want %q", out.String(), want)
+	}
+
+	// txn passes on the JSON of the node.
+	synctest.Test(t, func(t *testing.T) {
+		server := newFakeNode(t, map[string]string{"POST /v1/txn": "{\"results\":[\"\u009b\"]}"}, http.StatusOK)
+		if _, out, errOut := execute(t, "{}", "txn", "--server", server); out != `{"results":["\u009b"]}` {
+			t.Errorf("txn: got %q and %q, want an escaped character", out, errOut)
+		}
+	})
+}
+
 func TestZonesAndMachinesAreQuoted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -55,7 +55,7 @@ func (c *txnCommand) Run(ctx context.Context, t *terminal, kv *client.Client) er
 	if c.Verbose {
 		fmt.Fprintln(t.err, explainTransaction(info))
 	}
-	if _, err := t.out.Write(response); err != nil {
+	if _, err := io.WriteString(t.out, safeJSON(string(response))); err != nil {
 		return err
 	}
 
