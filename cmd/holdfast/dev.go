@@ -70,6 +70,7 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 
 	logs := newTextLog(t, c.LogLevel)
 	defer logs.Close()
+	t.logUnknownVariables(logs.Logger)
 	if err := datadir.Prepare(dir, datadir.Dev); err != nil {
 		return usageError(err)
 	}

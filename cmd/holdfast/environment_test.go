@@ -104,6 +104,16 @@ func TestServerChecksVariables(t *testing.T) {
 	}
 }
 
+// With the default, dev would delete the data when it stops.
+func TestDevRefusesMisspelledVariable(t *testing.T) {
+	t.Setenv("HOLDFAST_DATADIR", "data")
+
+	_, err := parseArgs(t, "dev")
+	if err == nil || !strings.Contains(err.Error(), "rename it to HOLDFAST_DATA_DIR") {
+		t.Errorf("got %v, want the right name", err)
+	}
+}
+
 // kong gives every flag a variable unless its tag says env:"-". A variable that is exported for one purpose must not
 // change what another command does, as HOLDFAST_STALE once made every read stale.
 func TestNoFlagHasVariableByAccident(t *testing.T) {

@@ -57,9 +57,7 @@ func (f logFlags) openLog(t *terminal, flagsOf func(*commandLine) logFlags) (log
 	for _, err := range t.ignoredFlags {
 		logger.Warn("flag value ignored; starting without it", "err", err)
 	}
-	for _, name := range t.unknownVariables {
-		logger.Warn("unknown environment variable; starting without it", "name", name)
-	}
+	t.logUnknownVariables(logger.Logger)
 
 	stop := onHangup(func() {
 		line := &commandLine{}

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"regexp"
 	"slices"
@@ -44,6 +45,12 @@ func unknownVariables(parsed *kong.Context) (names []string, _ error) {
 		names = append(names, name)
 	}
 	return names, errors.Join(errs...)
+}
+
+func (t *terminal) logUnknownVariables(logger *slog.Logger) {
+	for _, name := range t.unknownVariables {
+		logger.Warn("unknown environment variable; starting without it", "name", name)
+	}
 }
 
 // nearMiss returns the candidate of which name is most likely a misspelling. A short name allows fewer typos, so that
