@@ -107,6 +107,8 @@ func importLines(
 				"the import has stopped there", number, byteSize(maxExportLineBytes))
 		}
 
+		line = strings.TrimPrefix(line, "\ufeff") // each of several concatenated files may have a byte order mark
+
 		// A final line without a newline arrives together with the error.
 		if line = strings.TrimSpace(line); line != "" {
 			complete = importLine(ctx, number, line, to, progress)

@@ -54,6 +54,12 @@ func TestInputFromWindowsIsSentAsPlainText(t *testing.T) {
 					t.Errorf("%s in %s: got exit code %d, %q and the request %q; want %q in it", test.command, name, code, errOut, request, test.want)
 				}
 			}
+
+			export := encodeText(t, e, `{"key":"a","value":""}`+"\n"+exportEnd+"\n")
+			code, _, errOut := execute(t, export+export, "import", "--server", server.URL)
+			if code != exitOK || !strings.Contains(errOut, "2 keys imported") {
+				t.Errorf("two exports in %s: got exit code %d and %q, want both keys imported", name, code, errOut)
+			}
 		})
 	}
 }
