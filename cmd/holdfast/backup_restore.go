@@ -130,7 +130,7 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 	case err != nil:
 		mayResume = true
 		return err
-	case c.Prefix != nil && written.Keys == 0 && looksLikePattern(*c.Prefix):
+	case c.Prefix != nil && written.Keys+job.ExpiredKeys() == 0 && looksLikePattern(*c.Prefix):
 		return unmatchedPrefixError(*c.Prefix)
 	}
 	return c.printRestored(t, job, written, kept, began)

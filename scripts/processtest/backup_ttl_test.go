@@ -60,6 +60,7 @@ func TestExpiredKeysDoNotReturn(t *testing.T) {
 
 	// The standby receives the sessions only after the short one has expired, and the source is down meanwhile.
 	must(t, standby.Nodes[0].Pause())
+	mustDo(t, source.Nodes[0], http.StatusCreated, "PUT", fmt.Sprint("/v1/kv/star*?ttl=", shortTTL), "v")
 	s := putSessions(t, source.Cluster)
 	runBackup(t, source.Nodes, 0, "", "create", target.dir, "--name", "a")
 	point := source.awaitPoint().Format(time.RFC3339Nano)
@@ -70,8 +71,11 @@ func TestExpiredKeysDoNotReturn(t *testing.T) {
 	keeping := target.newJob()
 	keeping.KeepsExpired = true
 	target.wantError(target.run(keeping, partition.RestoreComplete, killBeforeStep), "killed")
-	runBackup(t, target.Nodes, 0, "Dropped 1 key that expired", "restore", target.dir, "a")
+	runBackup(t, target.Nodes, 0, "Dropped 2 keys that expired", "restore", target.dir, "a")
 	s.wantAged(target.Cluster, "s-")
+
+	// A prefix that ends with * is no mistake if it matches a key, even one that has expired.
+	runBackup(t, target.Nodes, 0, "Dropped 1 key that expired", "restore", target.dir, "a", "--prefix", "star*")
 
 	for name, from := range map[string][]string{"backup": {target.dir, "a"}, "point": {source.dir, "--at", point}} {
 		restorePrefix := append([]string{"restore", "--prefix", "s-"}, from...)
