@@ -28,7 +28,8 @@ func (c *nodesCommand) Run(ctx context.Context, t *terminal, cluster *admin.Clie
 		"PRIMARIES", "IN SYNC", "LEARNERS", "ADDRESS", "METADATA",
 	}}
 	for _, n := range nodes {
-		rows.add(n.ID, n.StateText(), n.Membership, quoteWord(n.Zone), quoteWord(n.Machine), n.Weight,
+		membership := membershipText(n.Membership, n.Replicas+n.Learners)
+		rows.add(n.ID, n.StateText(), membership, quoteWord(n.Zone), quoteWord(n.Machine), n.Weight,
 			n.Primaries, n.Replicas, n.Learners, nodeAddress(&n.Node), pairList(n.Metadata))
 	}
 

@@ -116,11 +116,19 @@ func coordinatorStates(c *mapjson.Cluster) string {
 	return strings.Join(states, ", ")
 }
 
+// membershipText calls a node drained once it has no replicas, although its membership remains "draining".
+func membershipText(m partition.Membership, replicas int) string {
+	if m == partition.Draining && replicas == 0 {
+		return "drained"
+	}
+	return m.String()
+}
+
 // nodeState describes a node and its replicas on one line.
 func nodeState(n *status.Node) string {
 	text := fmt.Sprintf("%s is %s", n.ID, n.State) // the reason appears among the findings
 	if n.Membership != partition.Active {
-		text += ", " + n.Membership.String() + ","
+		text += ", " + membershipText(n.Membership, n.Replicas+n.Learners) + ","
 	}
 	if n.Zone != "" {
 		text += " in zone " + quoteWord(n.Zone)

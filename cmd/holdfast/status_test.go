@@ -26,7 +26,7 @@ func TestStatusPrintsTheServersWords(t *testing.T) {
 
 Coordinators  c1 (leader), c2 (lagging)
 Nodes         n1 is live in zone z at h:70: primary of 1 partition, 2 replicas in sync
-              n2 is live, draining, at kv=h:80: primary of 0 partitions, 0 replicas in sync; role="two words" version=1.2
+              n2 is live, drained, at kv=h:80: primary of 0 partitions, 0 replicas in sync; role="two words" version=1.2
 Partitions    2 with 3 replicas each; a write needs 2 in sync
 Backups       no schedule
 

@@ -425,7 +425,7 @@ func describeCollections(l status.LargeCollections, mayList func(key string) boo
 		}
 
 		db, name, _ := database.Split([]byte(c.StoredKey()))
-		quoted := strings.ReplaceAll(strconv.Quote(string(name)), "`", `\x60`) // backticks would mark a command
+		quoted := strings.ReplaceAll(strconv.QuoteToGraphic(string(name)), "`", `\x60`) // backticks mark commands
 		return fmt.Sprintf("The key %s in database %d takes %d KiB.", quoted, db, c.Bytes>>10)
 	})
 }

@@ -17,16 +17,18 @@ func checkSpareReplicas(v *view) findings {
 	m := v.Map
 	switch s := m.Settings; {
 	case s.ReplicationFactor == 1:
+		commands := "`holdfast settings set replication-factor 3`"
+		if s.FixedMinInSync { // otherwise min-in-sync follows the majority by itself
+			commands += " and `holdfast settings set min-in-sync majority`"
+		}
 		return findings{{
 			Code:     "single-replica",
 			Severity: status.Info,
 			Title:    "Each key has only one copy.",
 			Runbook:  singleFailureRunbook,
 			Detail:   "The replication factor is 1.",
-			ToDo: "Nothing, if the data may be lost. " +
-				"Otherwise run three nodes, then `holdfast settings set replication-factor 3` and " +
-				"`holdfast settings set min-in-sync 2`.",
-			Risk: "While a node is down, its partitions serve nothing. If its disk is lost, so are its keys.",
+			ToDo:     "Nothing, if the data may be lost. Otherwise run three nodes, then " + commands + ".",
+			Risk:     "While a node is down, its partitions serve nothing. If its disk is lost, so are its keys.",
 		}}
 	case m.ClusterID != "" && s.MinInSync == s.ReplicationFactor:
 		return findings{{

@@ -6,6 +6,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -225,6 +226,17 @@ func withEffects(v *view, f status.Finding, affected []underReplicatedPartition)
 			f.Title = sentences(f.Title, "All requests are served.")
 		}
 		f.Risk = sentences(lacking, riskOfNextFailure(v, affected), f.Risk)
+	}
+
+	// A list needs every partition. Below min-in-sync, a new primary cannot commit its no-op entry, and until then it
+	// serves reads of single keys, but neither lists nor transactions that only read (rule T3).
+	if v.Cluster.Application == state.DataNodeApplication {
+		switch {
+		case len(unreadable) > 0:
+			f.Title = sentences(f.Title, "Lists and transactions fail if they need such a partition.")
+		case len(unwritable) > 0:
+			f.Title = sentences(f.Title, "Lists and read-only transactions can fail too.")
+		}
 	}
 	return f
 }

@@ -225,10 +225,12 @@ var findingCases = map[string]struct {
 	"node gone, before the coordinators notice": {func(s *scene) { s.unreachable = []partition.NodeID{"n4"} },
 		"warning node-down", []string{"n1 cannot connect to n4", "3 partitions"}},
 	"two nodes gone": {func(s *scene) {
+		s.local.Cluster.Application = state.DataNodeApplication
 		s.kill(3, 4)
 		s.forecast(partition.OutcomeLargeLoss, partition.WriteRepairs{Planned: 1, NoTarget: 1}, "n3", "n4")
 	}, "critical node-down", []string{
-		"Nodes n3 and n4 are down. 2 partitions reject writes.", "cannot be written: partition-0 and partition-1", "down together",
+		"Nodes n3 and n4 are down. 2 partitions reject writes. Lists and read-only transactions can fail too.",
+		"cannot be written: partition-0 and partition-1", "down together",
 		"In 4 min, other nodes get copies of 1 partition that rejects writes.", "No live node can take a copy of 1 partition",
 	}},
 	"node gone, and none is spare": {func(s *scene) {
@@ -771,6 +773,20 @@ func TestServedLeavesOutWhatFails(t *testing.T) {
 		findingCases[name].change(s)
 		if got := diagnose(&s.facts).Served; got != want {
 			t.Errorf("%s: got %+v, want %+v", name, got, want)
+		}
+	}
+}
+
+// Setting min-in-sync to a number would stop it from following the replication factor.
+func TestSingleReplicaAdviceLetsMinInSyncFollow(t *testing.T) {
+	t.Parallel()
+	for isFixed, want := range map[bool]string{
+		false: "then `holdfast settings set replication-factor 3`.",
+		true:  "replication-factor 3` and `holdfast settings set min-in-sync majority`.",
+	} {
+		settings := partition.Settings{ReplicationFactor: 1, MinInSync: 1, FixedMinInSync: isFixed}
+		if got := checkSpareReplicas(&view{Map: &partition.Map{Settings: settings}})[0].ToDo; !strings.HasSuffix(got, want) {
+			t.Errorf("fixed %v: got %q, want it to end with %q", isFixed, got, want)
 		}
 	}
 }
