@@ -21,6 +21,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
@@ -59,8 +60,14 @@ func (d *dataViewTest) want(key, data string) *client.Value {
 // openKey clicks the row with exactly this name, and waits for a value.
 func (p *tab) openKey(name string) {
 	p.t.Helper()
-	p.click(fmt.Sprintf(`.keys .name[title=%q]`, name), "")
-	p.waitFor(fmt.Sprintf(`document.querySelector('.entry h1').innerText === %q && document.querySelector('.content')`, name))
+	p.click(`.keys .name[title="`+strings.ReplaceAll(name, `\`, `\\`)+`"]`, "")
+	p.waitForKey(name)
+}
+
+// waitForKey waits until the page shows the value of a key.
+func (p *tab) waitForKey(name string) {
+	p.t.Helper()
+	p.waitFor(fmt.Sprintf(`document.querySelector('.entry h1')?.innerText === %q && document.querySelector('.content')`, name))
 }
 
 // replaceWith presses the button Replace and chooses a file.
@@ -178,6 +185,9 @@ func TestConsoleKeepsBytes(t *testing.T) {
 
 	notEditable := map[string]string{"crlf": "a\r\nb\r\n", "bom": "\ufeffa", "latin": "caf\xe9", "nul": "a long text with one \x00"}
 	oddKeys := map[string]string{".": ".", "..": "..", "a#b?c%20+": "a#b?c%20+", "\xffé\n": `\xffé\x0a`, `\xff`: `\x5cxff`}
+	for _, printable := range []string{`\x64`, "山田\u3000太郎", "👩\u200d💻"} {
+		oddKeys[printable] = printable
+	}
 	for key, value := range notEditable {
 		d.put(key, value)
 	}
@@ -185,6 +195,7 @@ func TestConsoleKeepsBytes(t *testing.T) {
 		d.put(key, "old")
 	}
 	d.put("a//b", "old")
+	d.put("largest", strings.Repeat("x", 8<<20))
 	p := d.open(d.cluster.Nodes[0].URL(), "#/data")
 
 	p.openKey("order")
@@ -255,6 +266,9 @@ func TestConsoleKeepsBytes(t *testing.T) {
 	if replaced.ExpiresIn <= 0 {
 		t.Errorf("the replaced value expires in %v, want that it keeps its TTL", replaced.ExpiresIn)
 	}
+
+	p.openKey("largest")
+	p.waitForText(".entry", "This is the beginning")
 
 	p.openKey("page.html")
 	p.waitForText(".content", "<script>")
@@ -401,6 +415,73 @@ func TestConsoleFollowsKeys(t *testing.T) {
 	if got := d.want("jobs/100", "done").ETag; got != etag {
 		t.Errorf("the retried save has changed the ETag from %s to %s", etag, got)
 	}
+}
+
+// The last of three nodes becomes primary of partitions that cannot commit, and these serve only reads of single keys.
+func TestConsoleOpensKeysBelowMinInSync(t *testing.T) {
+	plainOnly(t)
+	t.Parallel()
+	b := newBrowser(t)
+	c := start(t, cluster.Options{Coordinators: 1, Partitions: 8})
+	survivor := c.Nodes[0]
+	keyOf := map[partition.ID]string{}
+	for i := 0; len(keyOf) < 8; i++ {
+		key := fmt.Sprint("key-", i)
+		keyOf[partition.OfString(key, 8)] = key
+	}
+	keys := newClient(t, client.Config{}, survivor)
+	for _, key := range keyOf {
+		_, err := keys.Put(t.Context(), key, []byte("value of "+key))
+		must(t, err)
+	}
+
+	for _, victim := range c.Nodes[1:] {
+		// A new primary cannot serve a key until it knows that the key's last write is committed.
+		waitUntil(t, browserTimeout, "the survivor is in sync, and has applied all writes", func() error {
+			for _, key := range keyOf {
+				r, err := survivor.Do(t.Context(), http.MethodGet, "/v1/kv/"+key+"?consistency=stale", "")
+				if err != nil {
+					return err
+				}
+				if r.Status != http.StatusOK {
+					return fmt.Errorf("%s: got %+v", key, r)
+				}
+			}
+			all, err := c.Partitions(t.Context())
+			for _, p := range all.Partitions {
+				if !slices.Contains(p.Replicas, partition.NodeID(survivor.Name)) {
+					return fmt.Errorf("got %+v", p)
+				}
+			}
+			return err
+		})
+		must(t, victim.Kill())
+		waitUntil(t, browserTimeout, victim.Name+" is no primary", func() error {
+			all, err := c.Partitions(t.Context())
+			for _, p := range all.Partitions {
+				if string(p.Primary) == victim.Name {
+					return fmt.Errorf("got %+v", p)
+				}
+			}
+			return err
+		})
+	}
+
+	const warning = "Lists and read-only transactions can fail too."
+	waitForExitCode(t, c.Nodes[:1], 6, []string{warning}, "status")
+	p := b.open(survivor.URL(), "")
+	p.waitForText(verdict, warning)
+	p.waitForText(".works", "Reads 8 of 8")
+	p.inspect("below-min-in-sync")
+
+	p.show("#/data")
+	p.waitForText(".list [role=alert]", "may be out of date")
+	for id, key := range keyOf {
+		p.openKey(key)
+		p.waitForText(".content", "value of "+key)
+		p.waitForText(".entry .facts", id.String())
+	}
+	p.inspect("data-below-min-in-sync")
 }
 
 // Data begins at the granted prefix, and each button names the verb that the role lacks.

@@ -175,7 +175,7 @@ func TestConsoleFollowsPermissions(t *testing.T) {
 	}
 
 	c.run("token", "revoke", idOf(viewer))
-	p.waitForText("dialog", "Enter a token")
+	p.waitForText("main.sign-in", "Enter a token")
 	p.signIn(operator)
 	p.waitForText(".caller", "operator")
 	p.click("button", "Sign out")

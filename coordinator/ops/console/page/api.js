@@ -21,27 +21,35 @@ async function problemOf(response) {
   return new Problem(response.status, code ?? '', body?.detail ?? `The server responded with status ${response.status}.`);
 }
 
-// The token lives in this variable alone, so it ends with the tab.
-let token = '';
+// A session lasts until the server rejects its credential. Because someone else may sign in next, a request never
+// uses the token of a later session. The token lives here alone, so it ends with the tab. responses caches the last
+// response for each polled path, so that a reopened view can show content at once.
+const newSession = (token) => ({ token, responses: new Map() });
+let session = newSession('');
+export const currentSession = () => session;
 
-// question is set while the page asks for a token: { problem, rejected, answered, answer }.
-// rejected means that the server has rejected an earlier token.
+// question is set while the page asks for a token: { problem, rejected, isOptional, answered, answer }.
+// rejected means that the server has rejected an earlier token. isOptional means that the caller has a valid
+// certificate, so the session continues with or without a token.
 let question = null;
-const session = new EventTarget();
-const announce = () => session.dispatchEvent(new Event('change'));
+const signIns = new EventTarget();
+const announce = () => signIns.dispatchEvent(new Event('change'));
 
-// askForToken makes the shell ask for a token, and tells whether it got one. All denied requests wait for the same
+// askForToken makes the shell ask for a token, and waits for the answer. All denied requests wait for the same
 // answer, so the server does not get a wrong token once a second.
 export function askForToken(problem) {
+  const isOptional = !problem || problem.code === 'token-required';
+  if (question?.isOptional && !isOptional) question.answer('');
   if (question) return question.answered;
   const { promise, resolve } = Promise.withResolvers();
   const answer = (text) => {
     question = null;
-    if (text) token = text;
-    resolve(Boolean(text));
+    if (!isOptional) session = newSession(text);
+    else if (text) session.token = text;
+    resolve();
     announce();
   };
-  question = { problem, rejected: Boolean(token), answered: promise, answer };
+  question = { problem, rejected: Boolean(session.token), isOptional, answered: promise, answer };
   announce();
   return promise;
 }
@@ -58,17 +66,18 @@ function useEvent(target, type, read) {
   return value;
 }
 
-export const useQuestion = () => useEvent(session, 'change', () => question);
+export const useQuestion = () => useEvent(signIns, 'change', () => question);
 const useVisible = () => useEvent(document, 'visibilitychange', () => !document.hidden);
 const darkScheme = matchMedia('(prefers-color-scheme: dark)');
 export const useDark = () => useEvent(darkScheme, 'change', () => darkScheme.matches);
 export const useHash = () => useEvent(window, 'hashchange', () => location.hash);
 
-// request returns the response, or throws a Problem. After 401 it asks for a token, and retries the request.
+// request returns the response, or throws a Problem. After 401 it asks for a token, and retries the request if its
+// session continues. A caller that retries by itself passes the session of its first attempt as owner.
 // body is sent as JSON. timeout is in seconds, and includes the body of the response.
-export async function request(method, path, { body, headers, signal, timeout } = {}) {
+export async function request(method, path, { body, headers, signal, timeout, owner = session } = {}) {
   for (;;) {
-    const sent = token;
+    const sent = owner.token;
     const response = await fetch(path, {
       method, body: JSON.stringify(body), cache: 'no-store',
       headers: { ...headers, ...(method === 'POST' && { 'Content-Type': 'application/json' }), ...(sent && { Authorization: `Bearer ${sent}` }) },
@@ -79,7 +88,9 @@ export async function request(method, path, { body, headers, signal, timeout } =
     if (response.status < 400) return response;
     const problem = await problemOf(response);
     signal?.throwIfAborted();
-    if (problem.status !== 401 || (sent === token && !(await askForToken(problem)))) throw problem;
+    if (problem.status !== 401 || owner !== session) throw problem;
+    if (sent === owner.token) await askForToken(problem);
+    if (sent === owner.token) throw problem; // the user has cancelled, or has begun a new session
   }
 }
 
@@ -87,9 +98,6 @@ export const getJSON = async (path, options) => (await request('GET', path, opti
 
 // randomID names a request that may be retried. crypto.randomUUID is missing on pages without TLS.
 export const randomID = () => crypto.getRandomValues(new BigUint64Array(2)).reduce((id, n) => id + n.toString(36), '');
-
-// responses caches the last response for each polled path, so that a reopened view can show content at once.
-const responses = new Map();
 
 async function loadIfChanged(path, last, options) {
   const response = await request('GET', path, { ...options, headers: last.etag && { 'If-None-Match': last.etag } });
@@ -125,40 +133,44 @@ export function usePollLoop(step, dependencies, delay = 0) {
 
 // usePoll requests a path periodically or, if it is given a version, whenever that version changes. It returns
 // { data, received, problem }. After a failure, the old data stays, and the page retries in a second.
-export function usePoll(path, { every = 1, version, load = loadIfChanged } = {}) {
+// Versions count within one cluster, so a caller that passes a version also passes the cluster's ID.
+export function usePoll(path, { every = 1, cluster = '', version, load = loadIfChanged } = {}) {
   const [, redraw] = useState();
-  const sent = useEvent(session, 'change', () => token);
+  useQuestion(); // an answer changes the session or its token
+  const { token: sent, responses } = session, name = cluster + path;
   const wanted = useRef(); // a new version does not end the request under way, which may be for a large map
   wanted.current = version;
   usePollLoop(async (signal) => {
-    const last = responses.get(path) ?? {}, now = { sent, version: wanted.current, asked: performance.now() };
+    const last = responses.get(name) ?? {}, now = { sent, version: wanted.current, asked: performance.now() };
     const isCurrent = now.version === undefined ? now.asked - last.asked < (every - 0.5) * 1000 : now.version === last.version;
     if (!path || (isCurrent && sent === last.sent && !last.problem)) return;
     const result = await load(path, last, { signal, timeout: POLL_TIMEOUT }).then(
       (loaded) => ({ ...loaded, ...now, received: Date.now(), problem: null }),
       (error) => ({ ...(error.status !== 403 && last), problem: error instanceof Problem ? error : noResponse() }));
     signal.throwIfAborted();
-    responses.set(path, result);
+    responses.set(name, result);
     redraw(result);
-  }, [path, sent]);
-  return responses.get(path) ?? {};
+  }, [name, sent, responses]);
+  return responses.get(name) ?? {};
 }
 
 const MAX_EVENTS = 2000;
 
-// loadEvents asks only for the events after the newest known one.
+// loadEvents asks for the newest known event and those after it. If the server lacks that event, or has another one
+// with its ID, the coordinators were restored or replaced, and the known events are not theirs.
 async function loadEvents(path, last, options) {
-  const known = last.data ?? [], newest = known[0]?.id ?? 0;
-  const result = await getJSON(`${path}?after=${newest}`, options);
-  if (result.last_event < newest) return loadEvents(path, {}, options); // the coordinators were restored, or replaced
-  return { data: [...result.events, ...known].slice(0, MAX_EVENTS) };
+  const [newest, ...older] = last.data ?? [];
+  const { events } = await getJSON(`${path}?after=${newest ? newest.id - 1 : 0}`, options);
+  const overlap = events.at(-1);
+  if (newest && (overlap?.id !== newest.id || overlap.time !== newest.time)) return loadEvents(path, {}, options);
+  return { data: [...events, ...older].slice(0, MAX_EVENTS) };
 }
 
 // useEvents returns the cluster's events, newest first, as usePoll does.
-export const useEvents = (status) => usePoll('/v1/events', { version: status.last_event, load: loadEvents });
+export const useEvents = (status) => usePoll('/v1/events', { cluster: status.cluster.id, version: status.last_event, load: loadEvents });
 
 // usePartitions returns the partition map, as usePoll does.
-export const usePartitions = (status) => usePoll('/v1/partitions', { version: status.cluster.map_version });
+export const usePartitions = ({ cluster }) => usePoll('/v1/partitions', { cluster: cluster.id, version: cluster.map_version });
 
 // useLoad returns keys, bytes, requests and traffic of each partition, as usePoll does. Because the response grows with
 // the number of partitions, it asks less often if there are many.

@@ -2,6 +2,7 @@
 import { askForToken, useHash, usePoll, useQuestion } from './api.js';
 import { Dialog, SEVERITIES, Prose, can, hasKeys, html, isLive, link, render, seconds, sentence, useEffect, useLayoutEffect, useRef } from './ui.js';
 import { Data } from './views/data.js';
+import { claimDrafts } from './views/data-editor.js';
 import { Events } from './views/events.js';
 import { HotKeys } from './views/hot-keys.js';
 import { Nodes } from './views/nodes.js';
@@ -37,7 +38,9 @@ function App() {
   const clusterName = status?.name ?? (library ? status.cluster.application : status?.cluster.id.slice(0, 8));
   useEffect(() => { document.title = [view?.title, clusterName, 'Holdfast'].filter(Boolean).join(' – '); }, [view, clusterName]);
 
-  if (question && !caller) return html`<main class="sign-in"><${SignIn} question=${question} /></main>`;
+  // Without a valid credential, nothing of the last user's session remains on the screen.
+  if (question && !question.isOptional) return html`<main class="sign-in"><${SignIn} question=${question} /></main>`;
+  if (caller) claimDrafts(caller);
   const ready = caller && (status || !sees);
   return html`<header>
       <button class="skip button" onClick=${() => document.querySelector('main').focus()}>Skip to content</button>
@@ -49,17 +52,14 @@ function App() {
       <p class="connection muted">${status && html`<${MapAge} polled=${polled} />`}${caller && html`<${Caller} caller=${caller} />`}</p>
     </header>
     <main tabindex="-1" class="${view?.id ?? ''} ${connection.problem ? 'stale' : ''}">
-      ${ready && html`<${view.View} status=${status} caller=${caller} params=${Object.fromEntries(new URLSearchParams(query))} />`}
+      ${ready && html`<${view.View} key=${status?.cluster.id} status=${status} caller=${caller} params=${Object.fromEntries(new URLSearchParams(query))} />`}
       ${!ready && connection.problem && html`<section class="waiting" role="alert"><h1>This server cannot show the cluster yet</h1>
         <p><${Prose} text=${sentence(connection.problem.detail)} /></p><p class="muted">The page keeps retrying.</p></section>`}
     </main>
     ${ready && connection.problem && html`<${Lost} connection=${connection} status=${status} />`}
-    ${question && html`<${Dialog} onClose=${isOptional(question) ? () => question.answer('') : null}>
+    ${question && html`<${Dialog} onClose=${() => question.answer('')}>
       <${SignIn} question=${question} /></${Dialog}>`}`;
 }
-
-// isOptional tells whether the page works without the token that it asks for: the caller has a certificate.
-const isOptional = ({ problem }) => !problem || problem.code === 'token-required';
 
 function SignIn({ question }) {
   const { problem } = question, rejected = question.rejected || problem?.code === 'certificate-rejected';
@@ -77,7 +77,7 @@ function SignIn({ question }) {
     <p class="buttons">
       <input ref=${field} name="token" aria-label="Token" type="password" autocomplete="off" required pattern="\\s*[!-~]+\\s*" />
       <button class="button primary">Continue</button>
-      ${isOptional(question) && html`<button class="button" type="button" onClick=${() => question.answer('')}>Cancel</button>`}
+      ${question.isOptional && html`<button class="button" type="button" onClick=${() => question.answer('')}>Cancel</button>`}
     </p>
     <p class="muted">An administrator creates one with <code>holdfast token create --role viewer</code>.
       ${' '}This tab keeps it in memory, until you close or reload it.</p>

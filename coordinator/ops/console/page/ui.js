@@ -121,7 +121,7 @@ export function useSubmit(input, send) {
 export const ErrorMessage = ({ problem, title = 'Not saved.', children }) => html`<p class="error-message" role="alert">
   <b>${isUnknown(problem) ? 'Outcome unknown. It is safe to retry.' : title}</b> <${Prose} text=${sentence(problem.message)} /> ${children}</p>`;
 
-// Dialog is modal: the browser keeps the focus inside. Escape calls onClose; without onClose the dialog stays.
+// Dialog is modal: the browser keeps the focus inside. Escape calls onClose.
 export function Dialog({ onClose, title = 'dialog-title', children }) {
   const dialog = useRef();
   useLayoutEffect(() => {
@@ -129,7 +129,7 @@ export function Dialog({ onClose, title = 'dialog-title', children }) {
     element.showModal();
     return () => element.close(); // returns the focus to the button that opened the dialog
   }, []);
-  const closed = ({ target }) => target.isConnected && (onClose ? onClose() : target.showModal());
+  const closed = ({ target }) => target.isConnected && onClose();
   return html`<dialog ref=${dialog} onclose=${closed} aria-labelledby=${title}>${children}</dialog>`;
 }
 

@@ -44,7 +44,7 @@ export function nodeCommands(status, n, load) {
   };
   const undrain = {
     ...of('Undrain'), short: 'Give it replicas again.',
-    effects: [`${n.id} stops ${n.membership === 'removing' ? 'leaving the cluster' : 'draining'}.`, 'Replicas move back to it. Requests continue.'],
+    effects: [`${n.id} ${n.membership === 'removing' ? 'stops leaving the cluster' : 'becomes active again'}.`, 'Replicas move back to it. Requests continue.'],
   };
   const weight = {
     ...of('Weight'), title: `Change the weight of ${n.id}`, short: 'Change its share of the replicas.',

@@ -46,22 +46,39 @@ export function asMember(name, binary) {
 const hex = (byte) => byte.charCodeAt(0).toString(16).padStart(2, '0');
 const escaped = (binary) => [...binary].map((byte) => `\\x${hex(byte)}`).join('');
 
-// UNUSUAL matches a backslash that looks like an escape, what may be a character of UTF-8, and other bytes outside ASCII.
-const UNUSUAL = /\\(?=x[\da-fA-F]{2})|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -~]/g;
+// ESCAPE matches the escapes that label writes: those of a backslash, and of bytes that are not printable ASCII.
+// Anything else stands for itself, such as the \x64 of a Windows path.
+const ESCAPE = /\\x(?:[0189a-fA-F][\da-fA-F]|5[cC]|7[fF])/g;
+
+// UTF8 matches a character outside ASCII in valid UTF-8 (RFC 3629).
+const UTF8 = [
+  /[\xc2-\xdf][\x80-\xbf]/,
+  /(?:\xe0[\xa0-\xbf]|\xed[\x80-\x9f]|[\xe1-\xec\xee\xef][\x80-\xbf])[\x80-\xbf]/,
+  /(?:\xf0[\x90-\xbf]|\xf4[\x80-\x8f]|[\xf1-\xf3][\x80-\xbf])[\x80-\xbf]{2}/,
+].map(({ source }) => source).join('|');
+
+// UNUSUAL matches a run of such characters, any other byte that is not printable, and a backslash that looks like an escape.
+const UNUSUAL = new RegExp(`((?:${UTF8})+)|[^ -~]|(?=${ESCAPE.source}).`, 'g');
+
+// INVISIBLE matches the characters that are not printable. A joiner between two printable ones is part of an emoji or a word.
+const INVISIBLE = /(?!(?<=\P{C})[\u200c\u200d]\P{C})[\p{C}\p{Zl}\p{Zp}]/gu;
 
 // label shows a key. Bytes that are invisible or not UTF-8 become \xNN, so different keys have different labels.
-export const label = (key) => key.replace(UNUSUAL, (binary) => {
-  const text = toText(binary);
-  return text === null || /[\p{C}\p{Z}\\]/u.test(text) ? escaped(binary) : text;
-});
+export const label = (key) => key.replace(UNUSUAL, (binary, run) => (
+  run ? toText(run).replace(INVISIBLE, (character) => escaped(fromText(character))) : escaped(binary)));
 
 // parseLabel is the reverse of label, for what the user types.
-export const parseLabel = (text) => fromText(text).replace(/\\x([\da-fA-F]{2})/g, (_, n) => String.fromCharCode(parseInt(n, 16)));
+export const parseLabel = (text) => fromText(text).replace(ESCAPE, (escape) => String.fromCharCode(parseInt(escape.slice(2), 16)));
+
+// escapesIn returns the escapes in typed text, apart from those of a backslash.
+export const escapesIn = (text) => [...new Set(text.match(ESCAPE))].filter((escape) => parseLabel(escape) !== '\\');
 
 // shellWord quotes bytes for a command line.
 export function shellWord(binary) {
   if (/^[\w/.:-]+$/.test(binary)) return binary;
-  return /^[ -&(-~]*$/.test(binary) ? `'${binary}'` : `$'${binary.replace(/[^\w/.:-]/g, escaped)}'`;
+  const text = toText(binary);
+  if (text === label(binary) && !text.includes("'")) return `'${text}'`;
+  return `$'${binary.replace(/[\\']|[^\\']+/g, (part) => (/[\\']/.test(part) ? escaped(part) : label(part)))}'`;
 }
 
 // MAX_EDITED is the size of the largest text in the editor, in bytes. Browsers become slow with more.

@@ -1,14 +1,26 @@
 // The forms of the Data view: the editor of a value, and the form for a new key.
-import { Problem, randomID } from '../api.js';
-import { AS_TYPED, Action, ErrorMessage, bytes, html, isUnknown, useEffect, useLayoutEffect, useMemo, useRef, useState, useSubmit } from '../ui.js';
-import { changedLines, fromArray, fromText, isJSON, label, parseLabel, shellWord, whyNotEditable } from './data-bytes.js';
-import { TO_CHANGE, goTo, linkTo, missing, put, write } from './data-model.js';
+import { Problem, currentSession, randomID } from '../api.js';
+import { AS_TYPED, Action, ErrorMessage, bytes, html, isUnknown, list, useEffect, useLayoutEffect, useMemo, useRef, useState, useSubmit } from '../ui.js';
+import { changedLines, escapesIn, fromArray, fromText, isJSON, label, parseLabel, shellWord, whyNotEditable } from './data-bytes.js';
+import { TO_CHANGE, goTo, linkTo, missing, put, scopeOf, write } from './data-model.js';
 
 const isCtrlEnter = (e) => e.key === 'Enter' && (e.ctrlKey || e.metaKey);
 
 // drafts holds the open editors by key. A draft is kept while the user looks at other keys or views.
 const drafts = new Map();
-const NEW_KEY = ''; // names the draft of Create, because no key is empty
+
+// formOf names the draft of Create. Each folder and each missing key has its own, so that a form never offers a name
+// that was typed elsewhere. The first character is no byte, which keeps these names apart from keys.
+export const formOf = (place) => `\u0100${place.key || place.prefix}`;
+
+let author = {};
+
+// claimDrafts drops the drafts if someone else has signed in. A user who renews a signed token keeps them.
+export function claimDrafts({ subject }) {
+  const session = currentSession();
+  if (session !== author.session && subject !== author.subject) drafts.clear();
+  author = { session, subject };
+}
 
 export const hasDraft = (key) => drafts.has(key) && drafts.get(key).text !== (drafts.get(key).seen?.text ?? '');
 
@@ -135,11 +147,20 @@ export async function writeFile(key, seen, file, { type, encoding, ttl }, id) {
   });
 }
 
+// EscapeNote points out the escapes in a typed key, because the user may mean them as text, as in C:\x86\bin.
+export function EscapeNote({ text, onText }) {
+  const escapes = escapesIn(text);
+  return escapes.length > 0 && html`<p class="muted escapes" role="status">
+    <code>${list(escapes)}</code> ${escapes.length > 1 ? 'stand for one byte each' : 'stands for one byte'} here.
+    ${' '}<button type="button" class="plain" onClick=${() => onText(label(fromText(text)))}>Use as text</button></p>`;
+}
+
 // Create writes a key that has no value yet.
 export function Create({ caller, place, onWrite }) {
-  const [stored, setDraft] = useDraft(NEW_KEY);
+  const form = formOf(place);
+  const [stored, setDraft] = useDraft(form);
   const firstID = useMemo(randomID, []);
-  const empty = { name: label(place.key || place.prefix) + (place.key ? '' : place.begins), text: '', type: 'text/plain', ttl: '' };
+  const empty = { name: label(place.key || scopeOf(place)), text: '', type: 'text/plain', ttl: '' };
   const draft = stored ?? { ...empty, id: firstID };
   const { name, text, type, file, id } = draft;
   const key = parseLabel(name), options = { type: type.trim(), ttl: draft.ttl.trim() || 'none' };
@@ -147,7 +168,7 @@ export function Create({ caller, place, onWrite }) {
   useEffect(() => () => { isOpen.current = false; }, []);
   const { busy, problem, submit } = useSubmit(id, async () => {
     await (file ? writeFile(key, null, file, options, id) : write(key, null, put(fromText(text), options), id));
-    if (isCurrent(NEW_KEY, id)) setDraft(null);
+    if (isCurrent(form, id)) setDraft(null);
     onWrite();
     if (isOpen.current) goTo({ ...place, key, create: false });
   });
@@ -162,6 +183,7 @@ export function Create({ caller, place, onWrite }) {
   return html`<form class="create" onSubmit=${(e) => { e.preventDefault(); if (!needs) submit(); }}
       onKeyDown=${(e) => { if (isCtrlEnter(e)) { e.preventDefault(); e.currentTarget.requestSubmit(); } }}><h1>New key</h1>
     <label class="field">Key <input ref=${useFocus()} ...${field('name')} required /></label>
+    <${EscapeNote} text=${name} onText=${(typed) => busy || setDraft({ ...draft, name: typed })} />
     <div class="fields"><label class="field">Type <input ...${field('type')} /></label>
       <label class="field">TTL <input ...${field('ttl')} placeholder="none, or such as 15m" /></label></div>
     ${file ? html`<p class="field">Value <code>${file.name}, ${bytes(file.size)}</code></p>`

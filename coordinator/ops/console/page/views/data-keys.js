@@ -1,9 +1,9 @@
 // The left side of the Data view: the folders and keys below a prefix, and their changes.
 import { usePollLoop } from '../api.js';
 import { AS_TYPED, Action, Prose, bytes, clock, html, list, plural, seconds, sentence, useEffect, useRef, useState } from '../ui.js';
-import { label, member, parseLabel } from './data-bytes.js';
-import { hasDraft } from './data-editor.js';
-import { RESERVED, TO_CHANGE, databaseOf, folderOf, goTo, grantsOf, linkTo, listPage, missing, watch } from './data-model.js';
+import { label, member } from './data-bytes.js';
+import { EscapeNote, hasDraft } from './data-editor.js';
+import { RESERVED, TO_CHANGE, databaseOf, folderOf, goTo, grantsOf, linkTo, listPage, missing, scopeOf, watch } from './data-model.js';
 
 // TYPING is how long the list waits for the next typed character, in seconds. A list asks every node.
 const TYPING = 0.2;
@@ -26,7 +26,7 @@ export function Crumbs({ place: { prefix, follow } }) {
 }
 
 export function Keys({ caller, place, writes, isListStale }) {
-  const scope = place.prefix + parseLabel(place.begins);
+  const scope = scopeOf(place);
   const cannotFollow = missing(caller, ['watch'], scope);
   const mayCreateBelow = grantsOf(caller).some((g) => g.prefix.startsWith(scope) && !missing(caller, TO_CHANGE, g.prefix));
   const cannotCreate = mayCreateBelow ? '' : missing(caller, TO_CHANGE, scope);
@@ -35,11 +35,13 @@ export function Keys({ caller, place, writes, isListStale }) {
     const { follow } = place;
     location.hash = linkTo(/[/:]$/.test(scope) ? { prefix: scope, follow } : { ...place, key: scope, create: false });
   };
+  const type = (begins) => goTo({ ...place, begins, after: '' });
   return html`<form class="tools" onSubmit=${open}>
       <input ...${AS_TYPED} aria-label="Begins with" value=${place.begins} placeholder="Begins with…"
-        onInput=${(e) => goTo({ ...place, begins: e.target.value, after: '' })} />
+        onInput=${(e) => type(e.target.value)} />
       <${Action} needs=${cannotFollow} pressed=${place.follow} onClick=${() => goTo({ ...place, follow: !place.follow })}>Follow</${Action}>
       <${Action} needs=${cannotCreate} onClick=${() => { location.hash = linkTo({ ...place, key: '', create: true }); }}>New key</${Action}></form>
+    <${EscapeNote} text=${place.begins} onText=${type} />
     ${place.follow && !cannotFollow && html`<${Feed} key="feed ${scope}" scope=${scope} place=${place} isListStale=${isListStale} />`}
     ${missing(caller, ['list'], scope) ? html`<${Grants} caller=${caller} scope=${scope} place=${place} />`
       : html`<${Page} key="page ${place.prefix} ${place.after}" caller=${caller} scope=${scope} place=${place}
@@ -64,8 +66,9 @@ function Page({ caller, scope, place, writes, isListStale }) {
     if (loadedBy.current === signal && !isListStale.current) return;
     loadedBy.current = null;
     isListStale.current = false;
-    setPage(await listPage(scope, place.after, signal));
-    loadedBy.current = signal;
+    const loaded = await listPage(scope, place.after, signal);
+    setPage(loaded);
+    if (!loaded.isStale) loadedBy.current = signal;
   }, [scope, writes, refreshes, caller.subject], place.begins ? TYPING : 0);
   const counts = page && list([
     page.folders.length && plural(page.folders.length, 'folder'), page.keys.length && plural(page.keys.length, 'key'),
@@ -73,7 +76,10 @@ function Page({ caller, scope, place, writes, isListStale }) {
   const isPart = page?.next || place.after;
   const summary = isPart ? `${counts || 'Nothing'} on this page` : counts || (scope ? 'No key begins with this.' : 'There are no keys yet.');
   return html`${page && html`<${Rows} page=${page} place=${place} />`}
-    ${problem && html`<p class="state warn foot" role="alert"><${Prose} text=${sentence(problem.message)} /></p>`}
+    ${problem && html`<p class="state warn foot" role="alert"><${Prose} text=${sentence(problem.message)} />
+      ${problem.status === 503 && ' To open a key, type its name and press Enter.'}</p>`}
+    ${page?.isStale && !problem && html`<p class="state warn foot" role="alert">This list may be out of date, because some partitions
+      ${' '}cannot confirm it. The values that you open are current.</p>`}
     ${page && html`<p class="muted foot pages"><span role="status">${summary}</span>
       ${place.after && html`<a class="plain" href=${linkTo({ ...place, after: '' })}>First page</a>`}
       ${page.next && html`<a class="plain" href=${linkTo({ ...place, after: page.next })}>Next page</a>`}

@@ -1,8 +1,8 @@
 // What the parts of the Data view share: permissions, the place, and requests. Keys travel in bodies and queries, never in
 // paths: browsers change the paths . and .., and proxies change more.
-import { Problem, getJSON, pause, request } from '../api.js';
+import { Problem, currentSession, getJSON, pause, request } from '../api.js';
 import { go, isUnknown, link } from '../ui.js';
-import { asMember, fromText, member, orNull, toText } from './data-bytes.js';
+import { asMember, fromText, member, orNull, parseLabel, toText } from './data-bytes.js';
 
 // TIMEOUT is in seconds. It leaves a slow link time for a value of 8 MiB.
 const TIMEOUT = 60;
@@ -36,13 +36,27 @@ export function missing(caller, verbs, key) {
 // TO_CHANGE lists the verbs that any write in this view requires, because a condition reads the key.
 export const TO_CHANGE = ['read', 'write'];
 
+export const SLOTS = 16384;
+
+// locate returns the hash tag, the slot and the partition of a key's bytes, as partition.Of does in the servers.
+export function locate(key, partitions) {
+  const tag = /^[^{]*\{([^}]+)\}/.exec(key)?.[1];
+  let crc = 0;
+  for (const byte of tag ?? key) {
+    crc ^= byte.charCodeAt(0) << 8;
+    for (let i = 0; i < 8; i++) crc = (crc & 0x8000 ? (crc << 1) ^ 0x1021 : crc << 1) & 0xffff;
+  }
+  const slot = crc % SLOTS;
+  return { tag, slot, partition: Math.floor((slot * partitions) / SLOTS) };
+}
+
 // A folder ends with / or, as is usual with Redis, with a colon.
 export const folderOf = (key) => key.slice(0, Math.max(key.lastIndexOf('/'), key.lastIndexOf(':')) + 1);
 
 // readPlace returns the place: the state of the Data view that its address holds:
 //
 //   prefix  the open folder                     key     the open key, or ''
-//   begins  typed text that follows the prefix  create  the form for a new key is open
+//   begins  typed text; see scopeOf             create  the form for a new key is open
 //   after   the page begins after this key     follow  the changes of the listed keys are shown
 export function readPlace(params, caller) {
   const bytesOf = (name) => orNull(() => member(params, name)); // the address may have no valid base64
@@ -51,6 +65,13 @@ export function readPlace(params, caller) {
     prefix: params.top ? '' : bytesOf('prefix') ?? firstPrefix(caller, key), begins: params.begins ?? '',
     after: bytesOf('after') ?? '', key, create: Boolean(params.create), follow: Boolean(params.follow),
   };
+}
+
+// scopeOf returns the prefix of the listed keys, which is also the key that Enter opens. Typed text continues the open
+// folder, unless it repeats that folder's name, as a pasted key does.
+export function scopeOf({ prefix, begins }) {
+  const typed = parseLabel(begins);
+  return typed.startsWith(prefix) ? typed : prefix + typed;
 }
 
 // firstPrefix returns the folder of a key. If the caller may not list that folder, it returns the caller's only grant.
@@ -70,27 +91,37 @@ const paramsOf = ({ prefix = '', begins, after = '', key = '', create, follow })
 export const linkTo = (place) => link('data', paramsOf(place));
 export const goTo = (place) => go('data', paramsOf(place));
 
-// describe returns what lists and transactions say about a value. expires is by the browser's clock, or null.
+// describe returns what lists and batches say about a value. expires is by the browser's clock, or null.
 const describe = (json) => ({
   etag: json.etag, type: json.content_type, encoding: json.content_encoding,
   expires: json.expires_in === undefined ? null : Date.now() + json.expires_in * 1000,
 });
 
-// transact runs operations only if the key still has the value that the user has seen. A value without an ETag
-// stands for an absent key.
-async function transact(key, seen, members, { headers, signal }) {
-  const check = { key_base64: btoa(key), ...(seen?.etag ? { etag: seen.etag } : { absent: true }) };
-  const response = await request('POST', '/v1/txn', { body: { checks: [check], ...members }, headers, signal, timeout: TIMEOUT });
-  return { ...(await response.json()), partition: response.headers.get('Holdfast-Partition')?.replace('partition-', '') };
+// FORM_WORDS replaces the terms of the API in an error with those of the forms. The user has sent no transaction or batch.
+const FORM_WORDS = [
+  [/^(\w+\[\d+\]|operation \d+) is not valid: /, ''], [/\. Nothing was applied$/, ''],
+  [/^its key/, 'the key'], [/^ttl /, 'the TTL '], [/^Content-Type /, 'the type '],
+];
+
+function throwInFormWords(error) {
+  if (error.code === 'value-too-large') throw new Problem(error.status, error.code, 'The value is too large for the console.');
+  if (error.status !== 400) throw error;
+  throw new Problem(error.status, error.code, FORM_WORDS.reduce((text, words) => text.replace(...words), error.detail));
 }
 
-// read returns the key's value. The server sends the bytes only if they are not those of known.
+const post = async (path, options) => (await request('POST', path, { ...options, timeout: TIMEOUT }).catch(throwInFormWords)).json();
+
+// read returns the key's value. The server sends the bytes only if they are not those of known. A value without an
+// ETag stands for an absent key. It uses a batch, which works whenever a GET does, whereas a transaction can fail
+// while its partition has too few replicas in sync.
 export async function read(key, known, signal) {
-  const { succeeded, current, partition } = await transact(key, known, { return_current: true }, { signal });
-  if (succeeded) return known ?? {};
-  if (!current.existed) return {};
-  const data = member(current, 'value') ?? '';
-  return { ...describe(current), data, text: current.value ?? toText(data), partition };
+  const get = { op: 'get', key_base64: btoa(key), if_none_match: known?.etag };
+  const { results: [result] } = await post('/v1/batch', { body: { operations: [get] }, signal });
+  if (result.status === 304) return known;
+  if (result.status === 404) return known && !known.etag ? known : {};
+  if (result.status !== 200) throw new Problem(result.status, result.code, result.detail);
+  const data = member(result, 'value') ?? '';
+  return { ...describe(result), data, text: result.value ?? toText(data) };
 }
 
 // put is the operation that replaces a value's bytes. Without a ttl, the expiry stays.
@@ -108,9 +139,11 @@ const inDoubt = new Set();
 // write applies an operation if the key still has the value seen, and otherwise throws a Problem with status 412.
 // All attempts use id as their Idempotency-Key. If the outcome stays unknown, the caller may use the id again.
 export async function write(key, seen, operation, id) {
-  const members = { then: [{ ...operation, key_base64: btoa(key) }] };
+  const check = { key_base64: btoa(key), ...(seen?.etag ? { etag: seen.etag } : { absent: true }) };
+  const body = { checks: [check], then: [{ ...operation, key_base64: btoa(key) }] };
+  const owner = currentSession();
   for (let attempt = 1; ; attempt++) {
-    const { succeeded, problem } = await transact(key, seen, members, { headers: { 'Idempotency-Key': id } })
+    const { succeeded, problem } = await post('/v1/txn', { body, headers: { 'Idempotency-Key': id }, owner })
       .catch((error) => ({ problem: error }));
     if (!problem) {
       inDoubt.delete(id);
@@ -132,9 +165,22 @@ const MAX_LISTS = 8;
 
 // listPage returns the folders and keys directly below a prefix. next is undefined on the last page.
 //
+// Because a list needs every partition, it fails in outages that most keys survive. listPage then asks for what the
+// replicas have, and sets isStale.
+export async function listPage(prefix, after, signal) {
+  try {
+    return await collectPage(prefix, after, { timeout: '3s' }, signal);
+  } catch (error) {
+    if (error.status !== 503) throw error;
+    return { ...(await collectPage(prefix, after, { consistency: 'stale' }, signal)), isStale: true };
+  }
+}
+
+// collectPage sends the lists for one page, with the given parameters.
+//
 // The server groups by one delimiter, and this function by the other. If a response ends inside a folder, the next
 // request uses that folder's delimiter, so the server skips the folder's other keys.
-export async function listPage(prefix, after, signal) {
+async function collectPage(prefix, after, parameters, signal) {
   const folderBelow = (key) => {
     const at = key.slice(prefix.length).search(/[/:]/);
     return at < 0 ? undefined : key.slice(0, prefix.length + at + 1);
@@ -143,6 +189,7 @@ export async function listPage(prefix, after, signal) {
   let next = after;
   for (let lists = 0; lists < MAX_LISTS && next !== undefined && folders.size + keys.length < PAGE_SIZE; lists++) {
     const query = new URLSearchParams({
+      ...parameters,
       prefix_base64: btoa(prefix), delimiter: next.endsWith(':') ? ':' : '/', limit: PAGE_SIZE - folders.size - keys.length,
     });
     if (next) query.set('after_base64', btoa(next));

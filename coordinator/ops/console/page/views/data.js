@@ -1,10 +1,10 @@
 // Data: keys like folders, and the value of one. Every write is conditional, so it cannot undo an unseen change.
 import { Problem, usePollLoop } from '../api.js';
 import { Action, Choice, Facts, Prose, bytes, html, partitionLink, seconds, sentence, useConfirm, useMemo, useRef, useState } from '../ui.js';
-import { dump, indentJSON, isJSON, label, shellWord, toArray, whyNotEditable } from './data-bytes.js';
-import { Create, Editor, FileButton, Heading, commandLine, draftOf, useDraft, writeFile } from './data-editor.js';
+import { dump, fromText, indentJSON, isJSON, label, parseLabel, shellWord, toArray, whyNotEditable } from './data-bytes.js';
+import { Create, Editor, FileButton, Heading, commandLine, draftOf, formOf, useDraft, writeFile } from './data-editor.js';
 import { Crumbs, Keys } from './data-keys.js';
-import { TO_CHANGE, grantsOf, linkTo, missing, read, readPlace, write } from './data-model.js';
+import { TO_CHANGE, folderOf, grantsOf, linkTo, locate, missing, read, readPlace, scopeOf, write } from './data-model.js';
 
 export function Data({ status, caller, params }) {
   const [writes, setWrites] = useState(0); // the list is read again after each write of this page
@@ -14,7 +14,7 @@ export function Data({ status, caller, params }) {
   const shared = { status, caller, place, writes, isListStale, onWrite: () => setWrites((n) => n + 1) };
   let entry = html`<h1 class="hidden">Data</h1>
     <p class="muted hint">Select a key to see its value. To open one by its name, type it and press Enter.</p>`;
-  if (place.create) entry = html`<${Create} ...${shared} />`;
+  if (place.create) entry = html`<${Create} key=${formOf(place)} ...${shared} />`;
   else if (place.key) entry = html`<${Entry} key=${place.key} ...${shared} />`;
   return html`<div class="browser ${place.key || place.create ? 'open' : ''}">
     <section class="list" aria-label="Keys">
@@ -72,7 +72,7 @@ function Value({ status, caller, place, onWrite, isListStale }) {
   let body = null;
   if (value && draft) body = html`<${Editor} name=${key} value=${value} draft=${draft} setDraft=${setDraft} change=${change} />`;
   else if (value?.etag) body = html`<${Content} name=${key} value=${value} />`;
-  else if (value) body = html`<p class="muted hint">This key has no value.</p>`;
+  else if (value) body = html`<${Absent} place=${place} />`;
   return html`<header><${Heading} step="${Boolean(draft)} ${Boolean(value?.etag)}"><code>${label(key)}</code></${Heading}>
       <p class="muted report" role="status">${done}</p>
       ${value && !draft && html`<div class="buttons">${value.etag ? html`
@@ -84,13 +84,22 @@ function Value({ status, caller, place, onWrite, isListStale }) {
         : button('Create', '', () => { location.hash = linkTo({ ...place, create: true }); })}</div>`}</header>
     ${value?.etag && html`<${Facts} kind="facts inline" of=${[
       ['Type', value.type ?? 'none'], value.encoding && ['Encoding', value.encoding], ['Size', bytes(value.data.length)],
-      ['ETag', html`<code>${value.etag}</code>`], status && value.partition && ['Stored in', partitionLink(value.partition)],
+      ['ETag', html`<code>${value.etag}</code>`], status && ['Stored in', partitionLink(locate(key, status.cluster.settings.partitions).partition)],
       ['Expires', value.expires ? `in ${seconds(value.expires - Date.now())}` : 'never'],
     ]} />`}
     ${body}
     ${problem && html`<p class="state warn hint" role="alert">${value ? 'This value may be out of date. ' : ''}
       <${Prose} text=${sentence(problem.message)} /></p>`}
     ${dialog}`;
+}
+
+// Absent offers the typed text as a whole key, if Enter has looked for it in the open folder.
+function Absent({ place }) {
+  const typed = parseLabel(place.begins);
+  const isInFolder = typed && typed !== place.key && scopeOf(place) === place.key;
+  return html`<p class="muted hint">This key has no value.
+    ${isInFolder && html` <a class="plain" href=${linkTo({ prefix: folderOf(typed), key: typed, follow: place.follow })}>
+      Open <code>${label(typed)}</code> instead</a>`}</p>`;
 }
 
 // SHOWN is how much of a value each format shows, in characters or bytes. More would make the page slow.
@@ -136,7 +145,7 @@ const expiry = (key, seen) => ({
   title: 'Change the TTL', report: 'The TTL is changed.', action: 'Set',
   field: { label: 'The value expires in', value: '1h', unit: 'such as 30s, 15m, 24h or none', required: true },
   effects: (ttl) => [ttl.trim() === 'none' ? 'The value does not expire.' : 'After this time the key has no value.', onlyIf(seen)],
-  command: (ttl) => commandLine('touch', ['--if-match', seen.etag], key, shellWord(ttl.trim())),
+  command: (ttl) => commandLine('touch', ['--if-match', seen.etag], key, shellWord(fromText(ttl.trim()))),
   run: (ttl, id) => write(key, seen, { op: 'touch', ttl: ttl.trim() }, id),
 });
 

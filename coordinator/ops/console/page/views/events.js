@@ -1,16 +1,22 @@
 // Events: what happened, newest first.
 import { useEvents } from '../api.js';
-import { Choice, Failure, Find, SEVERITIES, Prose, count, duration, go, html, link, nodeLink, partitionLink } from '../ui.js';
+import { Choice, Failure, Find, SEVERITIES, Prose, count, duration, go, html, link, list, nodeLink, partitionLink } from '../ui.js';
 import { naturally, plural, sentence, useState, when } from '../ui.js';
+import { label, member } from './data-bytes.js';
 
 const PAGE = 100;
+
+// FEW is the largest number of subjects that a folded event names.
+const FEW = 3;
+
+const prefixOf = (e) => label(member(e, 'prefix') ?? '');
 
 // concerns tells whether an event is about a node or a partition. Other text is looked for in its words.
 export function concerns(e, about, nodes) {
   const partition = /^(?:partition-)?(\d+)$/.exec(about);
   if (nodes.some((n) => n.id === about)) return e.subject === about || e.nodes.includes(about);
   if (partition) return e.partitions.includes(Number(partition[1]));
-  return `${e.subject} ${e.nodes.join(' ')} ${e.text} ${e.prefix ?? ''}`.toLowerCase().includes(about.toLowerCase());
+  return `${e.kind} ${e.subject} ${e.nodes.join(' ')} ${e.text} ${prefixOf(e)}`.toLowerCase().includes(about.toLowerCase());
 }
 
 export function Events({ status, params }) {
@@ -34,17 +40,17 @@ export function Events({ status, params }) {
 }
 
 // fold joins neighbours that say the same about different subjects, and runs of ordinary moves. Otherwise one drain would
-// push everything else out of sight.
+// push everything else out of sight. subjects maps each subject of a group to the seconds that its event took.
 export function fold(events) {
   const groups = [];
   for (const e of events) {
     const last = groups.at(-1);
     const alike = last?.kind === e.kind && last.severity === e.severity, isRoutine = e.kind === 'move' && e.severity === 'info';
-    if (alike && (isRoutine || (last.text === e.text && last.prefix === e.prefix && last.subject !== e.subject))) {
-      last.subjects.add(e.subject);
+    if (alike && (isRoutine || (last.text === e.text && prefixOf(last) === prefixOf(e) && !last.subjects.has(e.subject)))) {
+      last.subjects.set(e.subject, e.took);
       last.unsaid += Number(isRoutine);
     } else {
-      groups.push({ ...e, subjects: new Set([e.subject]), unsaid: 0 });
+      groups.push({ ...e, subjects: new Map([[e.subject, e.took]]), unsaid: 0 });
     }
   }
   return groups;
@@ -57,16 +63,29 @@ export function EventList({ status, of, shown, kind = '' }) {
   return html`<ul class="events ${kind}">${shown.map((e) => html`<li key=${e.id} class="event ${SEVERITIES[e.severity] ?? ''}">
     <time class="muted" datetime=${e.time}>${when(Date.parse(e.time), Date.parse(status.time))}</time><span class="kind state">${e.kind}</span>
     <span class="subject"><${Subject} e=${e} /></span>
-    <span class="what"><${Prose} text=${sentence(e.text)} />${e.prefix && html` The prefix is <code>${e.prefix}</code>.`}
+    <span class="what"><${Prose} text=${sentence(e.text)} />${prefixOf(e) && html` The prefix is <code>${prefixOf(e)}</code>.`}
       ${e.unsaid > 0 ? html` <a class="muted" href=${link('events', { kind: e.kind })}>And ${count(e.unsaid)} more.</a>`
-        : e.took > 0 && html` <span class="muted">${e.kind === 'finding' ? 'Lasted' : 'Took'} ${duration(e.took * 1000)}.</span>`}</span></li>`)}</ul>`;
+        : html`<${Took} e=${e} />`}</span></li>`)}</ul>`;
+}
+
+// Took shows how long an event took. If the times of a folded event differ, it shows each of them, or their range.
+function Took({ e }) {
+  const all = [...(e.subjects ?? [[e.subject, e.took]])];
+  const timed = all.filter(([, took]) => took > 0).sort(([, a], [, b]) => a - b).map(([name, took]) => [name, duration(took * 1000)]);
+  if (!timed.length) return null;
+  const shortest = timed[0][1], longest = timed.at(-1)[1], isComplete = timed.length === all.length;
+  let times = `up to ${longest}`;
+  if (isComplete && shortest === longest) times = longest;
+  else if (all.length <= FEW) times = list(timed.map(([name, time]) => `${time} for ${name}`));
+  else if (isComplete) times = `${shortest} to ${longest}`;
+  return html` <span class="muted">${e.kind === 'finding' ? 'Lasted' : 'Took'} ${times}.</span>`;
 }
 
 function Subject({ e }) {
   const partition = /^partition-(\d+)$/.exec(e.subject), node = e.nodes.includes(e.subject);
   if (e.subjects?.size > 1) {
-    const few = e.subjects.size <= 3 && e.kind !== 'move';
-    const names = few ? [...e.subjects].sort(naturally).join(', ') : (e.kind === 'node' ? plural(e.subjects.size, 'node') : 'several');
+    const few = e.subjects.size <= FEW && e.kind !== 'move';
+    const names = few ? [...e.subjects.keys()].sort(naturally).join(', ') : (e.kind === 'node' ? plural(e.subjects.size, 'node') : 'several');
     return html`<a href=${link('events', { kind: e.kind })}>${names}</a>`;
   }
   if (partition) return partitionLink(partition[1]);

@@ -22,6 +22,7 @@ export function stateOf(n) {
   if (n.reported_slow_by?.length) return 'slow';
   if (n.unreachable_from?.length) return 'cut off';
   if (n.stats?.failures) return 'requests fail';
+  if (n.membership === 'draining' && n.replicas + n.learners === 0) return 'drained';
   if (n.membership !== 'active') return n.membership;
   return n.stats?.rejected_connections ? 'rejected clients' : 'live';
 }

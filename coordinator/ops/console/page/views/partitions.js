@@ -3,6 +3,8 @@ import { useLoad, usePartitions } from '../api.js';
 import { Choice, Facts, Failure, Find, Table, bytes, count, go, hasKeys, html, isLive, known, link, list } from '../ui.js';
 import { naturally, nodeLink, perSecond, plural, useMemo, useState } from '../ui.js';
 import { label, parseLabel } from './data-bytes.js';
+import { EscapeNote } from './data-editor.js';
+import { SLOTS, locate } from './data-model.js';
 import { routeOf } from './nodes.js';
 import { Grid, RequestPath } from './partition-drawings.js';
 
@@ -11,19 +13,6 @@ const STATES = { none: 'no primary', blocked: 'no writes', few: 'fewer replicas'
 const SHADES = [0, 1, 2, 3, 4, 5, 6];
 const MEASURES = { requests: perSecond, bytes };
 const PAGE = 12;
-const SLOTS = 16384;
-
-// locate returns the hash tag, the slot and the partition of a key's bytes, as partition.Of does in the servers.
-function locate(key, partitions) {
-  const tag = /^[^{]*\{([^}]+)\}/.exec(key)?.[1];
-  let crc = 0;
-  for (const byte of tag ?? key) {
-    crc ^= byte.charCodeAt(0) << 8;
-    for (let i = 0; i < 8; i++) crc = (crc & 0x8000 ? (crc << 1) ^ 0x1021 : crc << 1) & 0xffff;
-  }
-  const slot = crc % SLOTS;
-  return { tag, slot, partition: Math.floor((slot * partitions) / SLOTS) };
-}
 
 // rowsOf joins the map, the nodes' states, the moves and the load. A replica on a dead node does not count, even if the map
 // still has it: without coordinators, the map cannot change.
@@ -70,6 +59,7 @@ function Placed({ status, params, rows, live, heading }) {
         ${hasKeys(status) && html`<${Choice} label="Colour by" value=${by} onChange=${(v) => set({ by: v })}
           options=${[['state', 'State'], ['requests', 'Requests'], ['bytes', 'Size']]} />`}
       </div>
+      <${EscapeNote} text=${key} onText=${(text) => set({ key: text })} />
       <${Grid} kinds=${kinds} selected=${selected.id} found=${located} describe=${describe} onSelect=${select} />
       ${by === 'state' ? html`<${States} rows=${rows} show=${show} onShow=${(v) => set({ show: v })} />`
         : html`<p class="legend scale muted"><span>0</span>${SHADES.map((n) => html`<i class="cell shade${n}" />`)}
@@ -127,7 +117,7 @@ function Details({ status, p, live, located, name }) {
   const { partitions, replication_factor: wanted } = status.cluster.settings, slots = SLOTS / partitions;
   const [severity, text] = {
     none: ['bad', 'No live primary. Reads and writes fail.'],
-    blocked: ['bad', `${p.inSync.length} of ${wanted} replicas in sync. Writes fail.`],
+    blocked: ['bad', `${p.inSync.length} of ${wanted} replicas in sync. Writes fail${hasKeys(status) ? ', and lists and transactions can fail too' : ''}.`],
     few: ['warn', `${p.inSync.length} of ${wanted} replicas in sync.`],
     moving: ['', `In sync. Moving: ${p.move && routeOf(p.move)}.`],
     sync: ['', 'All replicas are in sync.'],
