@@ -12,9 +12,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 
+	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
@@ -172,6 +174,83 @@ func TestSharedListStaysLive(t *testing.T) {
 	other.do(chromedp.Navigate("about:blank"))
 
 	editTogether(t, c, app.open(b), app.open(b), "shared-list")
+}
+
+// newListTab opens the shared list of a cluster with one node.
+func newListTab(t *testing.T) (listTab, *client.Client) {
+	t.Helper()
+	plainOnly(t)
+	b := newBrowser(t)
+	app := newWebApp(t)
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, NodeFlags: []string{"--allowed-origins", app.origin}})
+	app.serve(t, c.Nodes)
+	return app.open(b), newClient(t, client.Config{}, c.Nodes...)
+}
+
+func TestSharedListChangesOnlyWhatIsClicked(t *testing.T) {
+	t.Parallel()
+	p, keys := newListTab(t)
+	const tea = `{"id":9007199254740993,"text":"Tea","tags":["green",1.10]`
+	for key, value := range map[string]string{"list/1": "Milk", "list/2": tea + "}", "list/3": "\xff"} {
+		_, err := keys.Put(t.Context(), key, []byte(value), client.TTL(time.Hour))
+		must(t, err)
+	}
+	p.waitForItems("Milk", "Tea", "(binary data)")
+
+	// The second click of a double click arrives after the next row has moved up.
+	p.click(".delete", "")
+	p.waitForItems("Tea", "(binary data)")
+	evaluate[bool](p.tab, `document.querySelector('.delete').dispatchEvent(new MouseEvent('click', { detail: 2 }))`)
+	p.click(".done", "")
+	p.add("Last") // writes are sent in order
+	p.waitFor(`document.querySelector('#outbox').innerHTML === '' && [...document.querySelectorAll('.text')].some((e) => e.value === 'Last')`)
+
+	ticked, err := keys.Get(t.Context(), "list/2")
+	must(t, err)
+	if want := tea + `,"done":true}`; string(ticked.Data) != want || ticked.ExpiresIn <= 0 {
+		t.Errorf("got %s, which expires in %v, want %s with its TTL", ticked.Data, ticked.ExpiresIn, want)
+	}
+	if !evaluate[bool](p.tab, `document.querySelector('[data-key="list/3"] .done').disabled`) {
+		t.Error("a binary item can be ticked, which would overwrite it")
+	}
+}
+
+func TestSharedListOutlastsLongOutage(t *testing.T) {
+	t.Parallel()
+	p, _ := newListTab(t)
+	p.add("Milk")
+	p.waitForItems("Milk")
+	p.waitFor(`document.querySelector('#outbox').innerHTML === ''`)
+
+	// No write gets through, and each attempt takes a minute by the page's clock, so the client gives up at once.
+	evaluate[bool](p.tab, `{
+		const [send, now] = [fetch, Date.now];
+		Object.assign(window, { isDown: true, failures: 0 });
+		Date.now = () => now() + 60_000 * failures;
+		window.fetch = async (address, options) => {
+			if (!isDown || options.method !== 'PUT') return send(address, options);
+			failures++;
+			throw new TypeError('Failed to fetch');
+		};
+	}; true`)
+	p.add("Coffee")
+	p.fill("li .text", "Oat milk\r")
+	p.waitFor("failures >= 2")
+	p.waitForText("#outbox", "“Coffee” is not saved yet")
+	p.waitForText("#outbox", "“Oat milk” is not saved yet")
+	p.inspect("shared-list-outage")
+
+	// After a new connection, which may be another user's, the changes wait for a click.
+	evaluate[bool](p.tab, `document.querySelector('#connect').requestSubmit(), true`)
+	p.waitFor(`document.querySelectorAll('#outbox .stopped').length === 2`)
+	p.inspect("shared-list-stopped")
+	p.click("#outbox .stopped .retry", "")
+	p.click("#outbox .stopped .retry", "")
+	p.waitFor("failures >= 3")
+
+	evaluate[bool](p.tab, "isDown = false")
+	p.waitForItems("Oat milk", "Coffee")
+	p.waitFor(`document.querySelector('#outbox').innerHTML === ''`)
 }
 
 func TestSharedListSurvivesDeletedAndMalformedItems(t *testing.T) {

@@ -1,12 +1,16 @@
 // The shared list, and a private one for each user. An item is a key below the list's prefix, with JSON as its value.
-// The page shows what the watch delivers, and each write names the ETag of the version that the user saw.
+// The page shows what the watch delivers, and each write names the ETag of the version that the user saw. A change stays
+// in the outbox until a node has confirmed it, so that an outage loses nothing.
 import { escapeSubject, Holdfast, Rejection } from "./holdfast.js";
 import { finishSignIn, startSignIn, subjectOf } from "./sign-in.js";
 
+const RETRY_PAUSE = 5_000; // in milliseconds, after the client has given up on a write
+
 const $ = (selector, parent = document) => parent.querySelector(selector);
-const rows = new Map(); // key → { element, version: { etag, item }, edited: the version that the user's typing changes }
+const rows = new Map(); // key → { element, version: { etag, item, text }, edited: the version that the user's typing changes }
 const ownWrites = new Map(); // ETag → the version by which this tab has replaced it
 let writes = Promise.resolve(); // this tab sends one write at a time
+let writing = new AbortController(); // the AbortController of the writes that were made with this store's token
 let store;
 let hasToken;
 let user; // the subject of the signed token, if there is one
@@ -42,6 +46,11 @@ function connect(token, subject) {
     notify("Enter the nodes as URLs, such as http://127.0.0.1:7070.");
     return;
   }
+
+  // The waiting changes may be someone else's, so they are never sent with the new token unless the user retries them.
+  writing.abort();
+  writing = new AbortController();
+  if (user && subject !== user) $("#outbox").replaceChildren();
 
   hasToken = Boolean(token);
   user = subject;
@@ -114,54 +123,105 @@ async function follow(signal) {
 
 function add(text) {
   const key = `${prefix}${Date.now()}-${crypto.randomUUID().slice(0, 8)}`; // keys sort by their time
-  enqueue(key, () => put(key, { text, done: false }, { ifAbsent: true }));
+
+  // The key is unique, so the condition fails only if an earlier attempt has stored the item.
+  enqueue(key, `“${text}”`, (signal) => put(key, { text, done: false }, { ifAbsent: true, signal }));
 }
 
 /** Changes fields of an item, or deletes it if there are none. It does nothing if another tab has changed the version. */
 function change(key, version, fields) {
-  enqueue(key, async () => {
+  const what = fields?.text ? `“${fields.text}”` : `Your change of “${version.text}”`;
+  enqueue(key, what, async (signal) => {
     while (ownWrites.has(version.etag)) version = ownWrites.get(version.etag); // the watch may not have shown them yet
-    const condition = { ifMatch: version.etag };
-    const item = { ...version.item, ...fields };
-    const result = await (fields ? put(key, item, condition) : store.delete(key, condition));
-    if (!result) {
-      notify(`Another tab changed this item first. ${fields?.text ? `“${fields.text}”` : "Your change"} was not saved.`);
+    const options = { ifMatch: version.etag, signal };
+    const item = fields && { ...version.item, ...fields };
+    let etag = await (item ? put(key, item, { ...options, keepTTL: true }) : store.delete(key, options));
+
+    // The condition also fails if an earlier attempt was applied without a response.
+    if (!etag) {
+      const current = await store.get(key, { signal });
+      if (!item && !current) return;
+      if (item && (await current?.text()) === JSON.stringify(item)) etag = current.headers.get("ETag");
+    }
+
+    if (!etag) {
+      notify(`${$("#notice").textContent} Another tab changed this item first. ${what} was not saved.`.trim());
       drawRow(key);
-    } else if (fields) {
-      ownWrites.set(version.etag, { etag: result, item });
+    } else if (item) {
+      ownWrites.set(version.etag, { etag, item });
     }
   });
 }
 
-function put(key, item, condition) {
-  return store.put(key, JSON.stringify(item), { contentType: "application/json", ...condition });
+function put(key, item, options) {
+  return store.put(key, JSON.stringify(item), { contentType: "application/json", ...options });
 }
 
-function enqueue(key, write) {
+/** Sends a write after the earlier ones. If it is rejected, it stays in the outbox for the user to retry or discard. */
+function enqueue(key, what, write) {
+  const entry = $("#unsaved").content.firstElementChild.cloneNode(true);
+  $("span", entry).textContent = `${what} is not saved yet.`;
+  $(".discard", entry).onclick = once(() => entry.remove());
+  $(".retry", entry).onclick = once(() => {
+    entry.remove();
+    enqueue(key, what, write);
+  });
+  $("#outbox").append(entry);
   notify("");
-  writes = writes.then(write).catch((error) => {
-    notify(error instanceof Rejection ? describe(error) : "No node has confirmed your change.");
-    drawRow(key);
+
+  const { signal } = writing;
+  writes = writes.then(async () => {
+    try {
+      await outlastOutage(write, signal);
+      entry.remove();
+    } catch (error) {
+      if (error instanceof Rejection) notify(describe(error));
+      entry.classList.add("stopped");
+      drawRow(key);
+    }
   });
 }
 
-function setRow({ key, etag, value, refreshed }) {
+/** The client gives up after 30 s. Because every write here has a condition, it is safe to begin again. */
+async function outlastOutage(write, signal) {
+  for (;;) {
+    signal.throwIfAborted();
+    try {
+      return await write(signal);
+    } catch (error) {
+      const isFinal = error instanceof Rejection && error.status < 500 && ![408, 409, 429].includes(error.status);
+      if (isFinal || signal.aborted) throw error;
+    }
+    await new Promise((resolve) => setTimeout(resolve, RETRY_PAUSE));
+  }
+}
+
+/** Ignores the second click of a double click, which would hit the row that has moved up under the pointer. */
+function once(action) {
+  return (event) => event.detail > 1 || action();
+}
+
+function setRow({ key, etag, value, value_base64, refreshed }) {
   // A watch may replay the new TTL of an item that has since been deleted. Such an event carries no value.
   if (refreshed && !rows.has(key)) return;
 
   if (!rows.has(key)) createRow(key);
   const row = rows.get(key);
-  row.version = { etag, item: refreshed ? row.version.item : parseItem(value) };
+  if (refreshed) row.version = { ...row.version, etag };
+  else if (value_base64) row.version = { etag, text: "(binary data)" }; // without an item, it can only be deleted
+  else row.version = { etag, ...parseItem(value ?? "") };
   drawRow(key);
 }
 
-/** Other clients may store any text. */
+/** Other clients may store any text, and further fields, which a change must keep. */
 function parseItem(value) {
+  // A JavaScript number would round an ID of 64 bits.
+  const keepDigits = (_, field, context) => (typeof field === "number" && JSON.rawJSON?.(context.source)) || field;
   try {
-    const { text, done } = JSON.parse(value);
-    return { text: typeof text === "string" ? text : value, done };
+    const item = value.trimStart().startsWith("{") ? JSON.parse(value, keepDigits) : { text: value };
+    return { item, text: typeof item.text === "string" ? item.text : value };
   } catch {
-    return { text: value ?? "", done: false };
+    return { item: { text: value }, text: value };
   }
 }
 
@@ -172,34 +232,41 @@ function createRow(key) {
   element.dataset.key = key;
   text.oninput = () => (row.edited ??= row.version);
   text.onkeydown = (event) => event.key === "Enter" && !event.isComposing && text.blur();
-  text.onblur = () => {
-    if (document.activeElement === text) return; // the user has only switched to another window
-    const { edited } = row;
-    row.edited = undefined;
-    if (edited && text.value !== edited.item.text) change(key, edited, { text: text.value });
-    else if (edited) drawRow(key);
-  };
+  text.onblur = () => document.activeElement === text || saveText(key, row); // not if the user only switches windows
   $(".done", element).onchange = (event) => change(key, row.version, { done: event.target.checked });
-  $(".delete", element).onclick = () => change(key, row.version);
+  $(".delete", element).onclick = once(() => change(key, row.version));
   rows.set(key, row);
   $("#items").insertBefore(element, [...$("#items").children].find((other) => other.dataset.key > key) ?? null);
+}
+
+function saveText(key, row) {
+  const { edited } = row;
+  const text = $(".text", row.element).value;
+  row.edited = undefined;
+  if (edited && text !== edited.text) change(key, edited, { text });
+  else if (edited) drawRow(key);
 }
 
 function drawRow(key) {
   const row = rows.get(key);
   if (!row) return;
-  $(".done", row.element).checked = row.version.item.done;
+  const { item, text } = row.version;
+  Object.assign($(".done", row.element), { checked: item?.done === true, disabled: !item });
+  $(".text", row.element).readOnly = !item;
   $(".etag", row.element).textContent = row.version.etag.replaceAll('"', "");
-  if (!row.edited) $(".text", row.element).value = row.version.item.text;
+  if (!row.edited) $(".text", row.element).value = text;
 }
 
 function removeRow(key) {
-  rows.get(key)?.element.remove();
+  const row = rows.get(key);
+  if (!row) return;
+  saveText(key, row); // the user may be typing in it
+  row.element.remove();
   rows.delete(key);
 }
 
 function showCount(isSynced) {
-  const done = [...rows.values()].filter((row) => row.version.item.done).length;
+  const done = [...rows.values()].filter((row) => row.version.item?.done === true).length;
   $("#count").textContent = rows.size ? `${done} of ${rows.size} done` : "";
   $("#empty").hidden = !isSynced || rows.size > 0;
 }
@@ -219,6 +286,7 @@ function notify(text) {
 
 $("#add").onsubmit = (event) => {
   event.preventDefault();
+  if (!store) return notify("Connect or sign in first.");
   add(event.target.elements.text.value);
   event.target.reset();
 };
@@ -235,5 +303,6 @@ $("#sign-in").onsubmit = (event) => {
 $("#sign-out").onclick = () => location.reload(); // the tokens exist only in memory
 $("#private").onclick = () => showList(true);
 $("#shared").onclick = () => showList(false);
+addEventListener("beforeunload", (event) => $("#outbox").hasChildNodes() && event.preventDefault());
 $("#origin").textContent = location.origin;
 start();
