@@ -164,7 +164,8 @@ func TestNoFlipHidesAKey(t *testing.T) {
 	branches, leaves := w.pagesOf(dataKind)
 	_, m := w.newestMeta()
 
-	flips, noticed := 0, 0
+	flips := 0
+	noticed := 0
 	for _, id := range slices.Concat(branches, []int{int(m.root), leaves[0], leaves[1], leaves[len(leaves)-1]}) {
 		start := id * pageSize
 		p := decodePage(w.whole[start:][:pageSize])
@@ -184,7 +185,8 @@ func TestNoFlipHidesAKey(t *testing.T) {
 		}
 
 		for n := 0; n < 8*len(offsets); n += fullOrShort(1, 37) {
-			at, bit := start+offsets[n/8], n%8
+			at := start + offsets[n/8]
+			bit := n % 8
 			damaged := slices.Clone(w.whole)
 			damaged[at] ^= 1 << bit
 			isNoticed, err := w.checkDamage(damaged, max(0, firstNumber-9+n%17))
@@ -219,7 +221,8 @@ func TestWrongPageIDHidesNoKey(t *testing.T) {
 		}
 	}
 
-	earlierVersions, descendants := 0, 0
+	earlierVersions := 0
+	descendants := 0
 	for target := metaPages; target < len(w.whole)/pageSize; target++ {
 		other := pageAt(target)
 		if other.checkKind() != nil || other.count == 0 || slices.Contains(branches, target) {

@@ -90,7 +90,8 @@ func decodeFreelist(p page, pageCount uint64) (*freelist, error) {
 	}
 
 	// The freelist must not list its own pages.
-	return free, free.checkNotFree(id, id+p.overflow())
+	err := free.checkNotFree(id, id+p.overflow())
+	return free, err
 }
 
 // readNewestFreelist reads the freelist of the newest valid meta page, and sets pageCount.
