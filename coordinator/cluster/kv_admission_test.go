@@ -178,7 +178,8 @@ func TestHungServerDelaysOnlyItsPartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newKVCluster(t, 5, partition.Settings{Partitions: 128, ReplicationFactor: 3})
 		servers := w.all()
-		hung, writer := servers[0], servers[1]
+		hung := servers[0]
+		writer := servers[1]
 		resume := make(chan struct{})
 		hung.storage.beforeApply.Store(new(func() error {
 			<-resume
