@@ -20,7 +20,7 @@ type remoteSource struct {
 	cluster *admin.Client
 	nodes   []*admin.Server
 	current atomic.Int64 // the index of the node in use, which advances when a request fails
-	clock   backup.Clock
+	clock   backup.Clock // the cluster time at the start, which names the backup
 }
 
 func newRemoteSource(ctx context.Context, cluster *admin.Client) (*remoteSource, error) {
@@ -30,17 +30,20 @@ func newRemoteSource(ctx context.Context, cluster *admin.Client) (*remoteSource,
 	}
 
 	s := &remoteSource{cluster: cluster, nodes: nodes}
-	s.clock, err = backup.ReadClock(ctx, func() (time.Time, bool, error) {
+	if s.clock, err = s.readClock(ctx); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+func (s *remoteSource) readClock(ctx context.Context) (backup.Clock, error) {
+	return backup.ReadClock(ctx, func() (time.Time, bool, error) {
 		metadata, err := s.fetchMetadata(ctx)
 		if err != nil {
 			return time.Time{}, false, err
 		}
 		return metadata.Cluster.Time, metadata.Cluster.IsTimeConfirmed, nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return s, nil
 }
 
 // Describe implements backup.Source.
@@ -79,11 +82,19 @@ func (s *remoteSource) Capture(
 	ctx context.Context, options backup.CaptureOptions, write func(backup.Piece) error,
 ) (*backup.CaptureResult, error) {
 	result, err := backup.Capture(ctx, s.send, options, write)
-	if err == nil {
-		result.Time = s.clock.At(result.Time)
-		result.IsTimeConfirmed = s.clock.IsConfirmed
+	if err != nil {
+		return nil, err
 	}
-	return result, err
+
+	// An earlier reading would date the point too early if this machine has slept during the copy, or the servers'
+	// clocks were corrected. A restore would then drop keys that have not expired.
+	clock, err := s.readClock(ctx)
+	if err != nil {
+		return nil, err
+	}
+	result.Time = clock.At(result.Time)
+	result.IsTimeConfirmed = clock.IsConfirmed
+	return result, nil
 }
 
 // send passes one message of the backup protocol to the current node.
