@@ -199,6 +199,7 @@ func (c *backupRestoreCommand) restoreAll(
 	if isSecure {
 		// The new cluster may trust the CA of a stolen certificate, which must not read or abort the restore either.
 		job.BeforeKeys = func(ctx context.Context) error {
+			fmt.Fprintf(t.err, "Repeat any revocations that you have made since %s.\n", pointText(manifest.Time))
 			return policy.MergeCurrentRevocations(ctx, &manifest.RBACPolicy)
 		}
 	}
@@ -218,8 +219,7 @@ func (c *backupRestoreCommand) restoreAll(
 	default:
 		isPolicyPending = true
 		job.BeforeEnd = func(ctx context.Context) error {
-			fmt.Fprintf(t.err, "%v Restoring them. Repeat any revocations that you have made since %s.\n",
-				names, manifest.Time.Format(time.RFC3339))
+			fmt.Fprintln(t.err, names, "Restoring them.")
 			err := policy.Merge(ctx, &manifest.RBACPolicy)
 			isPolicyPending = err != nil
 			return err

@@ -61,7 +61,15 @@ func (c *backupRestoreCommand) follow(
 	if err := job.Follow(ctx, cluster, source); err != nil {
 		return err
 	}
-	if names := policyNamesOf(&base.RBACPolicy); !names.isEmpty() && current.Security != mapjson.SecurityTLS {
+
+	if current.Security == mapjson.SecurityTLS {
+		// The standby may trust the CA of a stolen certificate, which could otherwise promote it and read all keys.
+		if err := newPolicyRestore(t, cluster).MergeCurrentRevocations(ctx, &base.RBACPolicy); err != nil {
+			return fmt.Errorf("the cluster is a standby, but lacks revocations until you repeat the command: %w", err)
+		}
+		fmt.Fprintf(t.err, "Until its promotion, the standby knows only the revocations up to %s. "+
+			"If it trusts the old cluster's CA, repeat later ones here.\n", pointText(base.Time))
+	} else if names := policyNamesOf(&base.RBACPolicy); !names.isEmpty() {
 		fmt.Fprintln(t.err, "Warning: this cluster has no certificates, so a promotion will leave out the RBAC policy, "+
 			"and will admit every client.", names)
 	}

@@ -378,7 +378,9 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 	if out := c.run("cert", "revoked"); strings.Contains(out, "client/stolen") {
 		t.Errorf("a rejected restore has changed the RBAC policy:\n%s", out)
 	}
-	c.run("backup", "restore", dir, name, "--allow-weaker")
+	if out := c.run("backup", "restore", dir, name, "--allow-weaker"); !strings.Contains(out, "Repeat any revocations") {
+		t.Errorf("a restore without --rbac-policy does not mention later revocations:\n%s", out)
+	}
 	if out := c.run("cert", "revoked"); !strings.Contains(out, "client/stolen") {
 		t.Errorf("a restore without --rbac-policy has dropped a revocation:\n%s", out)
 	}

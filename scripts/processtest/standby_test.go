@@ -689,6 +689,7 @@ func TestPromotionBringsTheNewestRBACPolicy(t *testing.T) {
 	options := cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2, Secure: true}
 	old := start(t, options)
 	runBackup(t, nil, 0, "", "init", dir)
+	run(old, "cert", "revoke", "client/former")
 	run(old, "backup", "schedule", "set", dir, "--changes-every", "10s", "--encryption-key-file", key)
 	waitUntil(t, time.Minute, "the base backup exists", func() error {
 		if out := run(old, "backup", "schedule", "--json"); !strings.Contains(out, "window_from") {
@@ -703,6 +704,9 @@ func TestPromotionBringsTheNewestRBACPolicy(t *testing.T) {
 	for _, flags := range [][]string{fromFlags(old), {"--source-lost"}, {"--source-lost", "--no-rbac-policy"}} {
 		standby := start(t, options)
 		run(standby, "backup", "restore", dir, "--follow", "--encryption-key-file", key)
+		if revoked := run(standby, "cert", "revoked"); !strings.Contains(revoked, "client/former") {
+			t.Errorf("before the promotion: got the revocations %s, want client/former", revoked)
+		}
 		awaitCluster(t, standby.Nodes[0], "the base backup is loaded", func(c *mapjson.Cluster) bool {
 			return c.Standby.Progress.Point.IsSet()
 		})
