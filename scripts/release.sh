@@ -4,14 +4,13 @@
 #
 #   scripts/release.sh VERSION
 #
-# The checks take hours, so each result is recorded in that page at once, and a later run continues from there, even
-# on another machine. A result counts until the product changes. UNAFFECTED="kubernetes installation" keeps the results
-# of those stages of make prerelease after a fix that does not concern them. make nightly has no such exception.
+# The checks take hours, so each result is recorded in bin/release-VERSION.txt at once, and a later run continues from
+# there. A result counts until the product changes. UNAFFECTED="kubernetes installation" keeps the results of those
+# stages of make prerelease after a fix that does not concern them. make nightly has no such exception.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 source scripts/releases.sh
 
-page=docs/internals/releases.md
 resume="Commit the fix, and run make release again."
 
 # The files that users receive or that decide what they receive, as pathspecs. The Dockerfile names the version of Go.
@@ -19,7 +18,7 @@ product=(cmd coordinator dataplane partition transport go.mod go.sum Dockerfile 
   'docs/use/shared-list/holdfast.*' ':!*.md' ':!*_test.go')
 
 uncommitted() {
-  git status --porcelain --untracked-files=all -- . ":!$page"
+  git status --porcelain --untracked-files=all
 }
 
 fail() {
@@ -46,21 +45,20 @@ prerelease_stages=$(scripts/check.sh list prerelease)
 for stage in ${UNAFFECTED:-}; do
   grep -qxF -- "$stage" <<<"$prerelease_stages" || fail "UNAFFECTED names \"$stage\"; want some of: ${prerelease_stages//$'\n'/ }"
 done
-grep -qxF '<!-- /stages -->' "$page" || fail "$page lacks the table of stages"
 
 work=$(mktemp -d)
 golden=$archives/$version.zip
 trap 'rm -rf "$work" "$golden"' EXIT
 head=$(git rev-parse --short=12 HEAD)
 
-# recorded_rows prints the stages that have passed for this version, as rows of the page's table.
-recorded_rows() {
-  sed -n "/^<!-- stages $version -->\$/,/^<!-- \/stages -->\$/p" "$page" | awk '/^\| (prerelease|nightly) \|/'
-}
+# A line of this file is a stage that has passed: its check, its name, the commit, and its seconds.
+progress=bin/release-$version.txt
+mkdir -p bin
+touch "$progress"
 
 # passed_on CHECK [STAGE] prints the commit on which a stage, or a check as a whole, has passed.
 passed_on() {
-  recorded_rows | awk -v prefix="| $1 | ${2:+$2 |}" 'index($0, prefix) == 1 && !found++ { print $6 }'
+  awk -v prefix="$1 ${2:+$2 }" 'index($0, prefix) == 1 { print $3; exit }' "$progress"
 }
 
 # has_same_product COMMIT reports whether only tests, tools and documents have changed since a commit.
@@ -68,21 +66,16 @@ has_same_product() {
   [[ -n "$1" ]] && git diff --quiet "$1" HEAD -- "${product[@]}"
 }
 
-# record CHECK [STAGE] replaces the rows of a stage, or of a whole check, with the results of the latest run.
+# record CHECK [STAGE] replaces the lines of a stage, or of a whole check, with the results of the latest run.
 record() {
   if [[ -n "$(uncommitted)" || "$(git rev-parse --short=12 HEAD)" != "$head" ]]; then
     fail "files have changed during the checks"
   fi
   {
-    sed '/^<!-- stages.* -->$/,$d' "$page"
-    printf '<!-- stages %s -->\nThese stages have passed for %s:\n\n' "$version" "$version"
-    printf '| check | stage | commit | minutes |\n|---|---|---|---|\n'
-    recorded_rows | awk -v prefix="| $1 | ${2:+$2 |}" 'index($0, prefix) != 1'
-    awk -v check="$1" -v commit="$head" '{ printf "| %s | %s | %s | %.1f |\n", check, $1, commit, $2 / 60 }' "bin/logs/$1/results"
-    echo
-    sed -n '/^<!-- \/stages -->$/,$p' "$page"
-  } >"$work/page"
-  cp "$work/page" "$page"
+    awk -v prefix="$1 ${2:+$2 }" 'index($0, prefix) != 1' "$progress"
+    awk -v check="$1" -v commit="$head" '{ print check, $1, commit, $2 "s" }' "bin/logs/$1/results"
+  } >"$progress.new"
+  mv "$progress.new" "$progress"
 }
 
 make vulncheck # the database changes daily, so no earlier result counts
@@ -116,8 +109,8 @@ go run ./scripts/golden write "$version"
 trap 'rm -rf "$work"' EXIT
 awk -v heading="## [$version] - $(date -u +%F)" '{ print } $0 == "## [Unreleased]" { print ""; print heading }' CHANGELOG.md >"$work/changelog"
 cp "$work/changelog" CHANGELOG.md
-git add CHANGELOG.md "$golden" "$page"
-git commit --quiet -m "release: $version"
+git add CHANGELOG.md "$golden"
+git commit --quiet -m "release: $version" -m "These stages have passed, each on the commit beside it:" -m "$(<"$progress")"
 git tag -a "v$version" -m "Holdfast $version"
 make dist || fail "v$version is tagged, but not built: rerun make dist"
 echo "Holdfast $version is in bin/dist. To publish it: git push --follow-tags, and upload these files."

@@ -12,7 +12,7 @@ import (
 // releaseRepository creates a repository without tags, in which 0.9.0 and 0.10.0 are released. It has the real scripts
 // for releases and stages, but its stages only print their names, and the one that $BROKEN names fails.
 const releaseRepository = `
-	mkdir -p scripts bin dataplane docs/internals "$ARCHIVES"
+	mkdir -p scripts bin dataplane "$ARCHIVES"
 	cp "$SCRIPTS"/{release,releases,stages}.sh scripts
 	cat >scripts/check.sh <<-'END'
 		#!/usr/bin/env bash
@@ -31,7 +31,6 @@ const releaseRepository = `
 	chmod +x bin/go scripts/*.sh
 	echo /bin/ >.gitignore
 	printf '## [Unreleased]\n- A change.\n' >CHANGELOG.md
-	printf 'before\n<!-- stages -->\n<!-- /stages -->\nafter\n' >docs/internals/releases.md
 	printf 'vulncheck build dist:\n\t@true\n' >Makefile
 	echo 'FROM golang:1.27.3 AS build' >Dockerfile
 	git init -q && git config user.name test && git config user.email test@example.com
@@ -104,16 +103,15 @@ func TestReleaseContinuesWhereItStopped(t *testing.T) {
 		}
 	}
 
-	page, err := run(`git show v0.11.0:docs/internals/releases.md |
-		sed "s/$(git rev-parse --short=12 HEAD~1)/last/; s/$(git rev-parse --short=12 HEAD~2)/earlier/; s/ [0-9.]* |$//"`)
-	if err != nil {
-		t.Fatalf("reading the page: %v\n%s", err, page)
+	message, err := run(`git log -1 --format=%b v0.11.0 |
+		sed "s/$(git rev-parse --short=12 HEAD~1)/last/; s/$(git rev-parse --short=12 HEAD~2)/earlier/; s/ [0-9]*s$//"`)
+	const stages = "\n\nprerelease chart earlier\nprerelease install last\nnightly unit last\nnightly chaos last\n"
+	if err != nil || !strings.Contains(message, stages) {
+		t.Errorf("got %v and the commit message\n%s\nwant it to list%s", err, message, stages)
 	}
-	if want := "before\n"; !strings.HasPrefix(page, want) {
-		t.Errorf("got the page\n%s\nwant it to begin with %q", page, want)
-	}
-	const rows = "|---|\n| prerelease | chart | earlier |\n| prerelease | install | last |\n| nightly | unit | last |\n| nightly | chaos | last |\n\n"
-	if want := rows + "<!-- /stages -->\nafter\n"; !strings.HasSuffix(page, want) {
-		t.Errorf("got the page\n%s\nwant it to end with\n%s", page, want)
+
+	files, err := run("git diff --name-only HEAD~1 v0.11.0")
+	if want := "CHANGELOG.md\n" + archives + "/0.11.0.zip\n"; err != nil || files != want {
+		t.Errorf("got %v and a release that changes %q, want %q", err, files, want)
 	}
 }
