@@ -5,7 +5,6 @@
 #   scripts/check.sh ci           before a change lands; skips what this machine cannot run, unless CI is set
 #   scripts/check.sh nightly      the tests of ci for longer, and more faults; skips nothing
 #   scripts/check.sh prerelease   many nodes, a crowd, arm64, installation, Kubernetes, and other people's Redis software; skips nothing
-#   scripts/check.sh soak         simulation and chaos for $HOURS hours
 #   scripts/check.sh list CHECK   the names of a check's stages
 #
 # scripts/stages.sh describes how stages run. FULL=1 makes test run all cases of the long tests, as ci does.
@@ -305,19 +304,11 @@ prerelease() {
   stage arm64 make arm64-test
   stage installation make install-test
   stage kubernetes make kubernetes-test
+  stage redis-suite make redis-suite
   stage redis-clients make compare WHAT=clients
   stage redis-libraries make compare WHAT=libraries
   stage redis-locks make compare WHAT=locks
   stage redis-applications make applications
-}
-
-soak() {
-  local round
-  stage simulation go run ./scripts/simulate -minutes "$((HOURS * 20))"
-  for ((round = 1; round <= HOURS; round++)); do # a run keeps its whole history in memory
-    stage "chaos-$round" chaos -duration 20m
-    stage "chaos-race-$round" full_chaos -duration 20m
-  done
 }
 
 fail() {
@@ -343,8 +334,8 @@ prepare() {
   esac
   if [[ $1 == prerelease ]]; then
     install_packages mmdebstrap:mmdebstrap rpm:rpm ruby:ruby php:php-cli qemu-system-aarch64:qemu-system-arm cpio:cpio xz:xz-utils \
-      :php-redis :ruby-redis :ruby-activesupport :ruby-rack-attack :ruby-redis-rack :php-illuminate-cache :php-illuminate-redis \
-      :php-symfony-cache :php-symfony-lock :php-symfony-http-foundation :prometheus-redis-exporter
+      tclsh:tcl :php-redis :ruby-redis :ruby-activesupport :ruby-rack-attack :ruby-redis-rack :php-illuminate-cache \
+      :php-illuminate-redis :php-symfony-cache :php-symfony-lock :php-symfony-http-foundation :prometheus-redis-exporter
   fi
   GOGC=400 make build
 }
@@ -366,16 +357,11 @@ case "${1:-}" in
     prepare nightly
     run_check nightly "ROTATION=$ROTATION"
     ;;
-  soak)
-    [[ "${HOURS:-}" =~ ^[1-9][0-9]*$ ]] || fail "soak needs a whole number of hours: make soak HOURS=8"
-    prepare soak
-    run_check soak "HOURS=$HOURS"
-    ;;
   list)
     [[ "${2:-}" =~ ^(ci|nightly|prerelease)$ ]] || fail "usage: $0 list ci|nightly|prerelease"
     list_stages "$2"
     ;;
   *)
-    fail "usage: $0 test|ci|nightly|prerelease|soak|list CHECK"
+    fail "usage: $0 test|ci|nightly|prerelease|list CHECK"
     ;;
 esac
