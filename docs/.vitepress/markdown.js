@@ -5,8 +5,8 @@ import { renderTables } from './tables.js'
 
 export const repository = 'https://github.com/holdfast-io/holdfast'
 
-// repositoryOnly lists the maintainers' records, which would crowd the guides out of the site's search results.
-export const repositoryOnly = ['rules', 'test-record', 'performance'].map(name => `docs/internals/${name}.md`)
+// repositoryOnly lists the maintainers' notes, which would crowd the guides out of the site's search results.
+export const repositoryOnly = ['docs/internals/performance.md']
 
 // removeComments hides the HTML comments that delimit generated results.
 function removeComments(state) {

@@ -17,7 +17,11 @@ import (
 )
 
 // clientsCommand runs applications on Redis clients against Holdfast and Redis Cluster at the same time, while the
-// servers of both restart and are killed. docs/internals/test-record.md says how the errors are compared.
+// servers of both restart and are killed.
+//
+// It fails if Holdfast loses an acknowledged write, if a counter exceeds the INCRs of a client without retries, or if
+// a client with default settings sees over chanceErrors more errors than with Redis. Refused connections to a client's
+// only address are not compared, because they only measure how long that process is down.
 type clientsCommand struct {
 	Libraries []string      `default:"go-redis,rueidis,ioredis,node-redis,redis-py,redis-cli" enum:"go-redis,rueidis,ioredis,node-redis,redis-py,redis-cli" help:"Clients to try."`
 	Pause     time.Duration `default:"100ms" help:"Pause between a reply and an application's next request."`

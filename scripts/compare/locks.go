@@ -19,7 +19,11 @@ import (
 )
 
 // locksCommand lets applications compete for locks, semaphores and a rate limit, in Holdfast and in Valkey at the same
-// time, while the servers of both fail. docs/internals/test-record.md has the method.
+// time, while the servers of both fail. It fails if Holdfast grants a lock to two holders at once, or exceeds the
+// limit of a semaphore or a rate limiter.
+//
+// Valkey's counts are only printed. Valkey can grant too much, because it replicates asynchronously and these
+// libraries send no WAIT. Redlock over independent Valkey servers is not tested.
 type locksCommand struct {
 	libraryFlags
 	Faults     []string      `default:"restart,kill,pause" enum:"restart,kill,pause" help:"Faults that each server gets."`

@@ -22,6 +22,8 @@ import (
 const pipelinesPerSeed = 20
 
 // Valkey and Holdfast get the same random pipelines. Their replies must be equal, except for the known differences.
+// Commands run alone, in MULTI, after WATCH and in scripts, in RESP2 and RESP3, and the test also compares the keys,
+// values and TTLs that they leave. It has one client, one node and no faults.
 func TestRepliesEqualThoseOfValkey(t *testing.T) {
 	t.Parallel()
 	plainOnly(t)

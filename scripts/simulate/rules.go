@@ -35,7 +35,8 @@ type ruleCheck struct {
 	out          io.Writer
 }
 
-// run writes a row of docs/internals/rules.md for each selected rule. It returns an error if a rule was left out unnoticed.
+// run prints a row for each selected rule, with the schedules or the CPU time until a check failed, or with the test
+// that failed. It returns an error if a rule was left out unnoticed.
 func (c *ruleCheck) run() error {
 	selected, err := c.selectRules()
 	if err != nil {

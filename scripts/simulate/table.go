@@ -9,7 +9,9 @@ import (
 // rule is a rule of the protocol, and the edits that leave it out. The tables have only rules whose
 // absence random schedules notice, and testedRules. Every other rule has a test of its own.
 type rule struct {
-	// name is the rule's number, and what the product does without the rule.
+	// name is the rule's label, and what the product does without the rule. A label such as W2 or X4 is a rule of
+	// replication or of transactions. A bare number is a subject: 4 the coordinators and their map, 5 corrupt
+	// replicas, 7 expiry, 9 exclusive owners, 10 watches, and 11 a Storage of the cluster library.
 	name string
 	// prevents is the harm for which the rule's design document gives it. Another violation does not count, because
 	// it may show only that the edits have broken something else.

@@ -1,9 +1,6 @@
 package main
 
 import (
-	"os"
-	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
@@ -35,24 +32,5 @@ func TestUnknownRuleIsRejected(t *testing.T) {
 	c := ruleCheck{prefix: "no such rule"}
 	if _, err := c.selectRules(); err == nil {
 		t.Error("-rule with an unknown name: no error, want one")
-	}
-}
-
-// docs/internals/rules.md lists the rules of the tables, and no others.
-func TestDocumentIsUpToDate(t *testing.T) {
-	t.Parallel()
-	document, err := os.ReadFile(filepath.Join(root, "docs/internals/rules.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, rows, _ := strings.Cut(string(document), "| left out |")
-
-	for _, r := range allRules() {
-		if !strings.Contains(rows, "| "+r.name+" |") {
-			t.Errorf("docs/internals/rules.md lacks the rule %q: add the row that make rules prints", r.name)
-		}
-	}
-	if got, want := strings.Count(rows, "\n")-2, len(allRules()); got != want {
-		t.Errorf("docs/internals/rules.md has %d rules, want %d", got, want)
 	}
 }
