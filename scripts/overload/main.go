@@ -2,7 +2,19 @@
 // limits, and sends every HTTP route and every Redis command in bursts against the largest legal values. It needs root.
 // Its command "everyday" checks that ordinary clients do not notice the limits, and "crowd" that a node serves all the
 // users that it admits.
-// docs/internals/development.md describes what it checks.
+//
+// The routes come from the OpenAPI document and the commands from COMMAND, so new ones are covered automatically. Each
+// is sent in two bursts: one from clients that read, and one from clients that stall. At the end, the requests are
+// mixed while a fourth node joins and backups run. A burst fails unless all of this holds:
+//
+//   - No process is killed, and anonymous memory plus socket buffers stay below 80 % of each limit.
+//   - No node fails over. Outside the mix, the map does not change at all.
+//   - Clients that read keep their connections, and each gets its response within 30 s. Over HTTP, that time counts
+//     from the last progress of the client's upload, because 16 MiB over HTTP/2 take 114 round trips, in each of which
+//     both sides wait for a CPU.
+//   - At most 5 % of the responses are timeouts: 503, 504 or OUTCOMEUNKNOWN.
+//   - The acknowledged writes of a bystander exist afterwards, and its rejected writes do not.
+//   - Each node serves a large write and a read again after the burst.
 package main
 
 import (
