@@ -123,6 +123,19 @@ describe("a watch", () => {
     assert.deepEqual(bookmarks, [2, 4, 8, 0]);
   });
 
+  it("stays at a quiet node unless most partitions are behind", async (t) => {
+    const bookmark = (behind) => ({ events: [{ type: "bookmark", behind, partitions: 4 }] });
+    const { client } = simulate(t, [stream(...times(9, bookmark([2, 3])), ...times(9, bookmark([1, 2, 3])))]);
+    let now = 0;
+    Date.now.mock.mockImplementation(() => now);
+
+    for await (const { type } of client.watch("k")) {
+      if (type === "disconnected") break;
+      if (type === "bookmark") now += 10_000;
+    }
+    assert.equal(now, 110_000); // at the second bookmark that lists three partitions
+  });
+
   it("stays at a node that is behind while changes arrive", async (t) => {
     const message = { events: [{ type: "put", key: "k" }, { type: "bookmark", behind: [3] }] };
     const { client } = simulate(t, [stream(...times(9, message))]);
