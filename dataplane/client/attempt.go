@@ -57,6 +57,10 @@ func (c *Client) recordHealth(ctx context.Context, at *attempt, resp *response) 
 		return // the caller gave up, which says nothing about the server
 	}
 
+	if resp != nil || ctx.Err() == nil { // a short deadline does not make a server silent
+		c.router.noteResponse(at.server, resp != nil)
+	}
+
 	// A request that arrives while a node closes its port gets no response, so switch to another node early.
 	isHealthy := resp != nil && !resp.fromIntermediary && !at.serverMayStop
 	c.servers.observe(at.server, isHealthy)

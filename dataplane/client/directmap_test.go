@@ -366,3 +366,83 @@ func TestDirectWaitOutlastsItsMap(t *testing.T) {
 		}
 	})
 }
+
+// serveUnlessSilent serves a handler. While isSilent is set, it breaks the connection of each request instead.
+func serveUnlessSilent(t *testing.T, isSilent *atomic.Bool, handler http.HandlerFunc) (url string) {
+	t.Helper()
+	url, _ = serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if isSilent.Load() {
+			panic(http.ErrAbortHandler)
+		}
+		handler(w, r)
+	})
+	return url
+}
+
+// A name that does not respond may already lead to a restored cluster.
+func TestNoNodeStandsInForName(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newFakeCluster(t, "n1", "n2")
+		var isSilent atomic.Bool
+		name := serveUnlessSilent(t, &isSilent, func(w http.ResponseWriter, r *http.Request) { m.handle("n2", w, r) })
+		c, err := client.New(client.Config{Servers: []string{name}, Routing: client.Direct})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		if _, err := c.Put(t.Context(), "k", []byte("v")); err != nil {
+			t.Fatal(err)
+		}
+
+		isSilent.Store(true)
+		pass(30 * time.Second)
+		if _, err := c.Put(t.Context(), "k", []byte("v")); err == nil {
+			t.Error("the old cluster has acknowledged a write after 30 s")
+		}
+	})
+}
+
+// The configured node fails, and is removed. Later its address belongs to a node of a cluster that is being restored.
+func TestStandInsServeUntilConfiguredAddressResponds(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		old := newFakeCluster(t, "n1", "n2")
+		var isSilent, isTakenOver atomic.Bool
+		old.urls["n3"] = serveUnlessSilent(t, &isSilent, func(w http.ResponseWriter, r *http.Request) {
+			if isTakenOver.Load() {
+				problem(http.StatusServiceUnavailable, "unavailable")(w, r)
+				return
+			}
+			old.handle("n2", w, r)
+		})
+		c := old.client(t, "n3")
+		put := func() error {
+			_, err := c.Put(t.Context(), "k", []byte("v"))
+			return err
+		}
+		if err := put(); err != nil {
+			t.Fatal(err)
+		}
+
+		isSilent.Store(true)
+		old.mu.Lock()
+		delete(old.urls, "n3")
+		old.mu.Unlock()
+		for range 100 {
+			pass(time.Second)
+			if err := put(); err != nil {
+				t.Fatalf("while the configured node is down: %v", err)
+			}
+		}
+
+		isTakenOver.Store(true)
+		isSilent.Store(false)
+		for end := time.Now().Add(30 * time.Second); time.Now().Before(end); pass(time.Second) {
+			_ = put() // either cluster may still get the write
+		}
+		if put() == nil {
+			t.Error("the old cluster has acknowledged a write 30 s after the address was taken over")
+		}
+	})
+}

@@ -111,7 +111,7 @@ func (l *serverList) observe(url string, isHealthy bool) {
 // server from the partition map, that server comes first and is also returned as target. Otherwise target is "".
 func (c *Client) chooseServers(ctx context.Context, op *operation) (servers []string, target string) {
 	mayRetry := !op.lacksIdempotency
-	servers = c.servers.chooseOrder(mayRetry)
+	servers = c.withStandIns(c.servers.chooseOrder(mayRetry))
 	if c.router == nil || !op.namesKeys() || op.key == "" {
 		return servers, ""
 	}
