@@ -36,14 +36,17 @@ type listedItem struct {
 
 func newListedItem(item *client.Item, withValue bool) listedItem {
 	out := listedItem{
-		Key:         mapjson.KeyOf([]byte(item.Key)),
-		IsPrefix:    item.IsPrefix,
-		ETag:        item.ETag,
-		Size:        item.Size,
-		ContentType: item.ContentType,
-		Encoding:    item.ContentEncoding,
+		Key:      mapjson.KeyOf([]byte(item.Key)),
+		IsPrefix: item.IsPrefix,
+		ETag:     item.ETag,
+		Size:     item.Size,
+		Encoding: item.ContentEncoding,
 	}
 
+	// The default is left out, as in the lists of the HTTP API. Otherwise an import would store it with each value.
+	if item.ContentType != "application/octet-stream" {
+		out.ContentType = item.ContentType
+	}
 	if item.HasTTL {
 		out.ExpiresIn = new(mapjson.Seconds(item.ExpiresIn))
 	}

@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"iter"
 	"net/http"
@@ -22,7 +23,7 @@ type Item struct {
 	ETag            string
 	Size            int           // the length of the value in bytes
 	Value           []byte        // set only with WithValues
-	ContentType     string        // "" if the writer sent none
+	ContentType     string        // as sent by the writer; the default is "application/octet-stream"
 	ContentEncoding string        // "" if the writer sent none
 	HasTTL          bool          // the value expires after ExpiresIn
 	ExpiresIn       time.Duration // in whole milliseconds; at 0 the value may expire at any moment
@@ -143,6 +144,9 @@ func (j *listItem) item() Item {
 
 	if j.Base64 != nil {
 		item.Key = string(j.Base64)
+	}
+	if j.ETag != "" { // other events of a watch, such as a deletion, describe no value
+		item.ContentType = cmp.Or(j.ContentType, defaultContentType)
 	}
 	if j.Value != nil {
 		item.Value = []byte(*j.Value)

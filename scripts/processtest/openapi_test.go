@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -345,6 +346,11 @@ func (e *exchange) check(t *testing.T, document *openapi3.T) {
 		parts = strings.Split(strings.TrimSpace(string(body)), "\n")
 	}
 	for _, part := range parts {
+		if e.operation == "GET /v1/kv" && response.Header.Get("Content-Type") == "application/x-ndjson" {
+			checkListLine(t, document, part)
+			continue
+		}
+
 		err := openapi3filter.ValidateResponse(ctx, &openapi3filter.ResponseValidationInput{
 			RequestValidationInput: input, Status: response.StatusCode, Header: response.Header,
 			Body: io.NopCloser(strings.NewReader(part)), Options: input.Options,
@@ -352,6 +358,16 @@ func (e *exchange) check(t *testing.T, document *openapi3.T) {
 		if err != nil {
 			t.Errorf("%s: got %d %.300s, which the document does not describe: %v", name, response.StatusCode, part, err)
 		}
+	}
+}
+
+// checkListLine validates a line of a list, which the document describes in an extension of the response.
+func checkListLine(t *testing.T, document *openapi3.T, text string) {
+	t.Helper()
+	var line any
+	must(t, json.Unmarshal([]byte(text), &line))
+	if err := document.Components.Schemas["ListLine"].Value.VisitJSON(line); err != nil {
+		t.Errorf("got the line %.300s of a list, which the document does not describe: %v", text, err)
 	}
 }
 

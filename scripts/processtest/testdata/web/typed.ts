@@ -60,6 +60,8 @@ const created = await fetcher.PUT("/v1/kv/{key}", {
 expect(created.error?.code, undefined);
 const fetched = await fetcher.GET("/v1/kv/{key}", { params: { path: { key: "fetched" } }, parseAs: "text" });
 expect(fetched.data, "hi");
+const page = await fetcher.GET("/v1/kv", { params: { query: { prefix: "a/empty", values: true } } });
+expect(page.data?.items.map((item) => item.value), [""]);
 const rejected = await fetcher.POST("/v1/txn", { body: { then: [{ op: "touch", key: "n" }] } });
 expect(rejected.error?.code, "bad-operation");
 
