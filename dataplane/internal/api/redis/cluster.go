@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -49,8 +50,12 @@ func (s *Server) endpointOf(m *partition.Map, id partition.NodeID) *endpoint {
 	if !ok || s.backend.NodeState(id) != "live" {
 		return nil
 	}
+	return s.advertisedEndpoint(m, node.ID, node.Services[ClusterService])
+}
 
-	host, portText, _ := net.SplitHostPort(node.Services[ClusterService]) // after an error, the port is empty
+// advertisedEndpoint returns the endpoint for the address of a node's cluster port, or nil if it has none.
+func (s *Server) advertisedEndpoint(m *partition.Map, id partition.NodeID, addr string) *endpoint {
+	host, portText, _ := net.SplitHostPort(addr) // after an error, the port is empty
 	port, err := strconv.Atoi(portText)
 	if err != nil {
 		return nil
@@ -61,6 +66,7 @@ func (s *Server) endpointOf(m *partition.Map, id partition.NodeID) *endpoint {
 // slotTable assigns each slot to the node that cluster clients should ask for it.
 type slotTable struct {
 	endpoints []*endpoint
+	failed    []*endpoint // these nodes are unreachable from here, and have no slots
 	owners    []*endpoint // indexed by partition; empty if there are no endpoints
 }
 
@@ -68,11 +74,20 @@ type slotTable struct {
 func (s *Server) slotTable(m *partition.Map) (t slotTable) {
 	byNode := map[partition.NodeID]*endpoint{}
 	for i := range m.Nodes {
-		if e := s.endpointOf(m, m.Nodes[i].ID); e != nil {
+		node := &m.Nodes[i]
+		switch e := s.advertisedEndpoint(m, node.ID, node.Services[ClusterService]); {
+		case e == nil:
+		case s.backend.NodeState(node.ID) == "live":
 			byNode[e.node] = e
 			t.endpoints = append(t.endpoints, e)
+		default:
+			t.failed = append(t.failed, e)
 		}
 	}
+	// A successor may have taken over the address of a failed node, and clients must not confuse the two.
+	t.failed = slices.DeleteFunc(t.failed, func(failed *endpoint) bool {
+		return slices.ContainsFunc(t.endpoints, func(e *endpoint) bool { return e.host == failed.host && e.port == failed.port })
+	})
 	if len(t.endpoints) == 0 {
 		return t
 	}
@@ -206,7 +221,8 @@ func (s *Server) clusterShards(m *partition.Map) resp.Reply {
 
 func (s *Server) clusterNodes(m *partition.Map) resp.Reply {
 	var text strings.Builder
-	for _, e := range s.slotTable(m).endpoints {
+	t := s.slotTable(m)
+	for _, e := range t.endpoints {
 		flags := "master"
 		if e.isSelf {
 			flags = "myself,master"
@@ -221,6 +237,11 @@ func (s *Server) clusterNodes(m *partition.Map) resp.Reply {
 			}
 		}
 		text.WriteByte('\n')
+	}
+
+	// Lettuce 6 follows MOVED only to the nodes that were listed when it started.
+	for _, e := range t.failed {
+		fmt.Fprintf(&text, "%s %s@0 master,fail - 0 0 %d disconnected\n", e.id, e.addr(), m.Version)
 	}
 	return resp.Verbatim(text.String())
 }
@@ -260,7 +281,7 @@ func (c *conn) clusterInfo([][]byte) resp.Reply {
 		"cluster_slots_ok", slots-unreachable-withoutPrimary,
 		"cluster_slots_pfail", unreachable,
 		"cluster_slots_fail", withoutPrimary,
-		"cluster_known_nodes", len(t.endpoints),
+		"cluster_known_nodes", len(t.endpoints)+len(t.failed),
 		"cluster_size", nodesWithSlots,
 		"cluster_current_epoch", epoch,
 		"cluster_my_epoch", epoch,

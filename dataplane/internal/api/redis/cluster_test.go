@@ -60,7 +60,8 @@ func TestSlots(t *testing.T) {
 		n.down.Store("n3", true)
 		c := n.dial(ClusterPort).run(ids.Replace(`
 			CLUSTER SLOTS -> [[:0 :8191 ["n1" :16379 "ID1" []]] [:8192 :12287 ["n2" :16379 "ID2" []]] [:12288 :16383 ["n1" :16379 "ID1" []]]]
-			CLUSTER NODES -> "ID1 n1:16379@0 myself,master - 0 0 1 connected 0-8191 12288-16383\nID2 n2:16379@0 master - 0 0 1 connected 8192-12287\n"`))
+			CLUSTER NODES -> "ID1 n1:16379@0 myself,master - 0 0 1 connected 0-8191 12288-16383\nID2 n2:16379@0 master - 0 0 1 connected 8192-12287\n` +
+			`ID3 n3:16379@0 master,fail - 0 0 1 disconnected\n"`))
 
 		for _, m := range []*partition.Map{nil, fakeMap(2)} {
 			n.partitionMap.Store(m)
