@@ -70,6 +70,9 @@ const RedisClusterPortOffset = 10000
 // initializes some of its packages, and never reaches main.
 const RedisScriptMemory = sandbox.DefaultMemory
 
+// LevelTrace is the level at which Config.Logger receives a record for each request of a client, including its key.
+const LevelTrace = request.LevelTrace
+
 // Limits restrict requests and connections. docs/reference/limits.md lists those that users can reach.
 type Limits = request.Limits
 

@@ -118,7 +118,7 @@ func (f features) addCommand(c *kong.Node, isPublic bool, promised []string) {
 
 // syntaxes translates Go types into the words of the list, so that a type can be renamed without breaking a promise.
 var syntaxes = strings.NewReplacer("*", "", "[]", "list of ", "map[string]string", "pairs",
-	"time.Duration", "duration", "slog.Level", "level", "partition.NodeID", "string", "partition.Weight", "number",
+	"time.Duration", "duration", "logging.Level", "level", "partition.NodeID", "string", "partition.Weight", "number",
 	"main.byteSize", "size", "main.rateLimit", "rate", "main.timeToLive", "ttl", "main.pointInTime", "time",
 	"main.network", "network", "main.grantFlag", "grant", "main.certSubject", "subject", "main.bucketURL", "url",
 	"main.directory", "path", "main.keyFile", "path", "main.configFlag", "path",

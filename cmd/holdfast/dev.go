@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/devcluster"
+	"github.com/holdfast-io/holdfast/cmd/internal/logging"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane"
@@ -23,13 +23,13 @@ import (
 )
 
 type devCommand struct {
-	Nodes     int        `placeholder:"N" default:"3" limit:"at least 1" help:"Number of data nodes."`
-	DataDir   directory  `placeholder:"DIR" computed:"a temporary directory, which is deleted at the end" help:"Data directory, which preserves the cluster across restarts."`
-	Listen    string     `placeholder:"HOST" default:"127.0.0.1" help:"Address for HTTP, Redis and the console, without a port. Use 0.0.0.0 in a container. Any address other than loopback opens the cluster to other machines, under any host name."`
-	Secure    bool       `help:"Use TLS, with new certificates for all servers and for a client."`
-	Port      int        `hidden:"" env:"-" default:"7070" help:"First port to try."`
-	RedisPort int        `hidden:"" env:"-" default:"6379" help:"First port to try for Redis clients."`
-	LogLevel  slog.Level `placeholder:"LEVEL" default:"error" limit:"debug, info, warn or error" help:"Minimum log level."`
+	Nodes     int           `placeholder:"N" default:"3" limit:"at least 1" help:"Number of data nodes."`
+	DataDir   directory     `placeholder:"DIR" computed:"a temporary directory, which is deleted at the end" help:"Data directory, which preserves the cluster across restarts."`
+	Listen    string        `placeholder:"HOST" default:"127.0.0.1" help:"Address for HTTP, Redis and the console, without a port. Use 0.0.0.0 in a container. Any address other than loopback opens the cluster to other machines, under any host name."`
+	Secure    bool          `help:"Use TLS, with new certificates for all servers and for a client."`
+	Port      int           `hidden:"" env:"-" default:"7070" help:"First port to try."`
+	RedisPort int           `hidden:"" env:"-" default:"6379" help:"First port to try for Redis clients."`
+	LogLevel  logging.Level `placeholder:"LEVEL" default:"error" limit:"trace, debug, info, warn or error" help:"Minimum log level. At trace, the nodes log each request with its key."`
 
 	SignedTokens bool `env:"-" help:"Accept tokens from holdfast token sign, and give each subject its own keys. Implies --secure."`
 
@@ -68,7 +68,7 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 		defer func() { err = errors.Join(err, remove()) }()
 	}
 
-	logs := newTextLog(t, c.LogLevel)
+	logs := newTextLog(t, c.LogLevel.Level())
 	defer logs.Close()
 	t.logUnknownVariables(logs.Logger)
 	if err := datadir.Prepare(dir, datadir.Dev); err != nil {

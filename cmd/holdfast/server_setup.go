@@ -44,8 +44,8 @@ func checkPlaceNames(dir directory, kind datadir.Kind, zone, machine string) err
 
 // logFlags are the log flags of coordinators and nodes.
 type logFlags struct {
-	LogLevel  slog.Level `placeholder:"LEVEL" default:"info" limit:"debug, info, warn or error" help:"Minimum log level. SIGHUP reloads it from the configuration file."`
-	LogFormat string     `placeholder:"FORMAT" default:"text" enum:"text,json" help:"Format of the log."`
+	LogLevel  logging.Level `placeholder:"LEVEL" default:"info" limit:"trace, debug, info, warn or error" help:"Minimum log level. At trace, a node logs each request with its key. SIGHUP reloads it from the configuration file."`
+	LogFormat string        `placeholder:"FORMAT" default:"text" enum:"text,json" help:"Format of the log."`
 }
 
 // openLog opens the server's log, and keeps SIGPIPE and SIGHUP from killing the process, so that the server survives
@@ -53,7 +53,7 @@ type logFlags struct {
 // level. flagsOf picks this server's flags from the parsed configuration.
 func (f logFlags) openLog(t *terminal, flagsOf func(*commandLine) logFlags) (log *slog.Logger, closeLog func()) {
 	signal.Ignore(syscall.SIGPIPE)
-	logger := logging.New(t.err, f.LogLevel, f.LogFormat == "json")
+	logger := logging.New(t.err, f.LogLevel.Level(), f.LogFormat == "json")
 	for _, err := range t.ignoredFlags {
 		logger.Warn("flag value ignored; starting without it", "err", err)
 	}
@@ -65,7 +65,7 @@ func (f logFlags) openLog(t *terminal, flagsOf func(*commandLine) logFlags) (log
 			logger.Error("cannot reload the log level; keeping the current one", "err", err)
 			return
 		}
-		level := flagsOf(line).LogLevel
+		level := flagsOf(line).LogLevel.Level()
 		logger.Level.Set(level)
 		logger.Info("log level reloaded", "log_level", level)
 	})

@@ -25,7 +25,7 @@ func New(w io.Writer, level slog.Level, json bool) *Log {
 	l := &Log{Level: new(slog.LevelVar), writer: NewWriter(w), summarizer: newSummarizer()}
 	l.Level.Set(level)
 
-	options := &slog.HandlerOptions{Level: l.Level}
+	options := &slog.HandlerOptions{Level: l.Level, ReplaceAttr: nameLevels}
 	var formatter slog.Handler = slog.NewTextHandler(l.writer, options)
 	if json {
 		formatter = slog.NewJSONHandler(l.writer, options)

@@ -211,3 +211,23 @@ func TestCloseDoesNotWaitForBlockedReader(t *testing.T) {
 	_ = reader.Close()
 	log.writer.Flush(time.Minute)
 }
+
+func TestTraceIsALevelBelowDebug(t *testing.T) {
+	t.Parallel()
+	var trace Level
+	if err := trace.UnmarshalText([]byte("trace")); err != nil {
+		t.Fatal(err)
+	}
+
+	for level, want := range map[slog.Level]int{trace.Level(): 2, slog.LevelDebug: 0} {
+		out := &safeBuffer{}
+		log := New(out, level, false)
+		for range 2 {
+			log.Log(t.Context(), trace.Level(), "request", "partition", "partition-1")
+		}
+		log.Close()
+		if all := fmt.Sprint(out.lines()); strings.Count(all, "level=TRACE msg=request") != want {
+			t.Errorf("at %v: got %s, want %d lines with the level TRACE", level, all, want)
+		}
+	}
+}

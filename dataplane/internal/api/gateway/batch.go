@@ -102,6 +102,7 @@ func (req *batchRequest) execute() (p *problem) {
 		return p
 	}
 	req.body.bytes = nil // the operations take over the reservation of the body
+	req.lines.setBatch(req.operations)
 
 	isWrite := func(op replica.Operation) bool { return op.Action != replica.Get }
 	if !slices.ContainsFunc(req.operations, isWrite) {
@@ -121,6 +122,7 @@ func (req *batchRequest) execute() (p *problem) {
 
 	req.run()
 	req.countResults()
+	req.lines.setBatchResults(req.results)
 	return nil
 }
 
@@ -235,6 +237,10 @@ func (req *batchRequest) runRound(indices []int) {
 	large := map[int]replica.Response{}
 	opAt := func(n int) *replica.Operation { return &req.operations[indices[n]] }
 	req.gateway.requests.ReadEach(len(indices), opAt, func(n int, resp *replica.Response) {
+		if resp != nil {
+			req.lines.setServerOfPart(indices[n], req.gateway.backend.Self())
+		}
+
 		switch i := indices[n]; {
 		case resp == nil:
 			f.Operations = slices.Grow(f.Operations, len(indices)-n) // allocate once, and only if something is forwarded
@@ -249,6 +255,7 @@ func (req *batchRequest) runRound(indices []int) {
 
 	f.Run(req.r.Context(), req.gateway.backend.Now())
 	for n, i := range sent {
+		req.lines.setServerOfPart(i, f.Operations[n].Target())
 		req.recordResult(i, &f.Operations[n].Decision)
 	}
 	for _, i := range slices.Sorted(maps.Keys(large)) {

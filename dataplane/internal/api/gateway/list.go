@@ -34,6 +34,7 @@ func (req *listRequest) serve() (p *problem) {
 	if req.query, p = req.gateway.parseListQuery(req.r); p != nil {
 		return p
 	}
+	req.lines.setPrefix(req.query.Prefix)
 
 	needed := listPermission(&req.query.Query)
 	if p = denied(req.session().Check(needed)); p != nil {

@@ -35,6 +35,7 @@ func (req *listRequest) serveDeletion() (p *problem) {
 	if p = req.parseDeletion(); p != nil {
 		return p
 	}
+	req.lines.setPrefix(req.query.Prefix)
 	if p = req.authorizeDeletion(); p != nil {
 		return p
 	}

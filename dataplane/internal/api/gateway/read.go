@@ -47,6 +47,7 @@ func (req *readRequest) parseHeader() (q query, p *problem) {
 	if req.key, p = parseKey(req.r, kvPrefix); p != nil {
 		return query{}, p
 	}
+	req.lines.setKey(req.key)
 	req.findPartition(req.gateway.backend.Map(), req.key) // even an error response names the partition
 	if p = denied(req.session().CheckKey(access.Read, req.key)); p != nil {
 		return query{}, p
@@ -128,6 +129,7 @@ func (req *readRequest) fetchOnce(f *request.Forwarder, resp *replica.Response) 
 	}
 	if isLocal {
 		req.route = request.RouteLocal
+		req.lines.setServer(req.gateway.backend.Self())
 		return nil
 	}
 

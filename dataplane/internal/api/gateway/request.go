@@ -24,6 +24,7 @@ type exchange struct {
 	method    request.Method
 	startedAt time.Time
 	outcome   request.Outcome
+	lines     *requestLines // nil while the request log is off
 
 	timeout time.Duration // how long the request may wait for the cluster
 	mapWait time.Duration // how long the request has waited for the node's first map
@@ -43,6 +44,7 @@ func (g *Gateway) newExchange(w http.ResponseWriter, r *http.Request, method req
 		r:         r,
 		method:    method,
 		startedAt: time.Now(),
+		lines:     g.newRequestLines(),
 		timeout:   g.limits.DefaultTimeout,
 	}
 }
@@ -56,6 +58,7 @@ func (e *exchange) finish() {
 	defer e.discardBody() // this runs last, because it may wait for the client
 	e.releaseBody()
 	e.releaseResponse()
+	e.writeLog()
 
 	if e.outcome.IsFailure() && e.isCancelled() {
 		e.gateway.requests.Metrics.CountCancelled(e.method, e.outcome, time.Since(e.startedAt))
@@ -245,6 +248,7 @@ func (req *keyRequest) forward(f *request.Forwarder) (*replica.Response, *proble
 	f.Run(ctx, now)
 	g.requests.Metrics.CountRetries(o)
 	req.route = g.requests.RouteOf(o)
+	req.lines.setServer(o.Target())
 	if ctx.Err() != nil && lostPermission(ctx) == nil {
 		g.metrics.disconnects.Inc()
 	}

@@ -39,6 +39,7 @@ func (req *transactionRequest) serve() (p *problem) {
 	if p = req.parse(); p != nil {
 		return p
 	}
+	req.lines.setTransaction(req.transaction, req.transaction.Then)
 
 	if req.transaction.IsReadOnly() {
 		req.method = request.MethodReadTransaction
@@ -196,6 +197,7 @@ func (req *transactionRequest) respondWithResult(
 	if result.FailedCheck >= 0 { // transaction.NoFailedCheck is negative
 		name = "else"
 		branch = req.transaction.Else
+		req.lines.setTransaction(req.transaction, branch)
 	}
 	req.countOperations(branch, result.Operations)
 

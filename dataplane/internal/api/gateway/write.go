@@ -75,6 +75,7 @@ func (req *writeRequest) parseHeader() (p *problem) {
 	if req.key, p = parseKey(req.r, kvPrefix); p != nil {
 		return p
 	}
+	req.lines.setKey(req.key)
 	req.findPartition(req.gateway.backend.Map(), req.key) // even an error response names the partition
 	if p = req.authorize(); p != nil {
 		return p

@@ -59,6 +59,7 @@ type conn struct {
 	multi     multi
 	isAsking  bool      // the last command was ASKING
 	isClosing bool      // the connection closes after the replies so far
+	isLogged  bool      // the request log was on at the last command
 	flushedAt time.Time // every unsent reply is newer than this
 
 	get  replica.Operation // getAlone reuses this operation

@@ -86,7 +86,7 @@ func (c *conn) getAlone(p *plan, slot, share int) {
 	c.server.requests.ReadLocal(c.client.addr, &c.get, &result)
 	c.get.Key = nil
 
-	if !c.replyToGet(&result.Response) {
+	if !c.replyToGet(p.keys[0], &result.Response) {
 		c.addGet(p, p.keys[0], slot)
 		c.pipeline.round.results = append(c.pipeline.round.results, result)
 	}
@@ -104,7 +104,7 @@ func (c *conn) runGets() {
 	next := 0
 	for next < b.count && c.pipeline.isEmpty() {
 		c.server.requests.ReadPipelined(c.client.addr, b.ops[next:b.count], func(result request.Result) bool {
-			if !c.replyToGet(&result.Response) {
+			if !c.replyToGet(b.ops[next].Key, &result.Response) {
 				c.addGet(&b.plan, b.ops[next].Key, b.slots[next])
 				// The pipeline continues from this result. It was empty, so the first result belongs to the new job.
 				c.pipeline.round.results = append(c.pipeline.round.results, result)
@@ -125,7 +125,7 @@ func (c *conn) runGets() {
 }
 
 // replyToGet writes the reply if the response is sufficient, and reports whether it was.
-func (c *conn) replyToGet(response *replica.Response) bool {
+func (c *conn) replyToGet(key []byte, response *replica.Response) bool {
 	switch {
 	case response.Outcome == replica.NotFound:
 		c.output.WriteReply(&resp.Null)
@@ -138,6 +138,10 @@ func (c *conn) replyToGet(response *replica.Response) bool {
 		reply := resp.Bytes(response.Value)
 		c.memory.noteValues(len(response.Value))
 		c.output.WriteReply(&reply)
+	}
+
+	if c.isLogged {
+		c.logLocalGet(key)
 	}
 	return true
 }

@@ -128,4 +128,7 @@ func (c *Call) setLocalResult(r *Result, op *replica.Operation, resp *replica.Re
 	r.local = servedLocally
 	r.Response = *resp
 	c.countServed(op, resp, RouteLocal, partitions)
+	if c.localReads != nil {
+		c.localReads.keys.Store(string(op.Key), nil)
+	}
 }

@@ -34,6 +34,9 @@ var outcomeNames = [outcomeCount]string{
 	OutcomeTruncated:    "truncated",
 }
 
+// String returns the outcome's label.
+func (o Outcome) String() string { return outcomeNames[o] }
+
 // Method is the kind of a request. It appears in the metrics as the label "method".
 type Method uint8
 
@@ -68,6 +71,9 @@ var methodNames = [methodCount]string{
 	MethodDeletePrefix:    "delete-prefix",
 	MethodWatch:           "watch",
 }
+
+// String returns the method's label.
+func (m Method) String() string { return methodNames[m] }
 
 // Route identifies which node served a request, and how.
 type Route uint8
