@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -43,8 +44,8 @@ func checkVerdict(v *history.Verdict) error {
 }
 
 // checkFindings prints the findings about a history, and returns an error unless the history is correct.
-func checkFindings(f *workload.Findings) error {
-	f.Print(os.Stdout)
+func checkFindings(w io.Writer, f *workload.Findings) error {
+	f.Print(w)
 	if len(f.Violations) > 0 {
 		return violation("%.300s", f.Violations[0])
 	}
@@ -91,7 +92,7 @@ func countAcknowledged(operations []history.Operation) (count int) {
 }
 
 type checkCommand struct {
-	History      string        `arg:"" type:"existingfile" help:"The history.jsonl of a run of the command faults."`
+	History      string        `arg:"" type:"existingfile" help:"The history.jsonl of a run of the command faults or observe."`
 	Partitions   int           `default:"16" help:"Partitions of the run."`
 	CheckTimeout time.Duration `default:"2m" help:"Time to check one key."`
 }
@@ -106,5 +107,5 @@ func (c *checkCommand) Run(context.Context) error {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	return checkFindings(workload.Check(operations, streams, c.Partitions, c.CheckTimeout, c.History+".html"))
+	return checkFindings(os.Stdout, workload.Check(operations, streams, c.Partitions, c.CheckTimeout, c.History+".html"))
 }

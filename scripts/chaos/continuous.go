@@ -217,7 +217,7 @@ func (t *continuousTest) underLoad(ctx context.Context, do func(context.Context)
 		load.Go(func() error { return t.workload.RunClient(ctx, i+1, seed) })
 	}
 	for i := range tellers {
-		load.Go(func() error { return t.runTeller(ctx, t.workload, firstTeller+i, seed) })
+		load.Go(func() error { return runTeller(ctx, t.workload, t.ledger, firstTeller+i, seed) })
 	}
 	load.Go(func() error { return workload.NewSeveralKeys(t.workload, firstSeveralKeys, seed).Run(ctx) })
 	for i := range 2 { // one client for each port
@@ -318,7 +318,7 @@ func (t *continuousTest) checkHistory() error {
 
 	visualization := filepath.Join(t.dir, visualizationFile)
 	findings := workload.Check(operations, nil /* streams */, sourcePartitions, t.flags.CheckTimeout, visualization)
-	if err := errors.Join(errStates, checkFindings(findings)); err != nil {
+	if err := errors.Join(errStates, checkFindings(os.Stdout, findings)); err != nil {
 		return err
 	}
 	return t.checkEnoughTransfers(numberKeys, true /* wantsRedis */)

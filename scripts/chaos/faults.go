@@ -196,7 +196,7 @@ func (t *faultsTest) run(ctx context.Context) error {
 		fmt.Println(t.ledger.Summarize(t.start))
 	}
 	findings := workload.Check(operations, streams, f.Partitions, f.CheckTimeout, filepath.Join(t.dir, visualizationFile))
-	err = errors.Join(err, checkFindings(findings))
+	err = errors.Join(err, checkFindings(os.Stdout, findings))
 	if f.Longest != noLimit {
 		err = errors.Join(err, checkOutages(outages, f.Longest))
 	}
@@ -240,7 +240,7 @@ func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 	load.Go(func() error { t.starved = t.watchStarvation(loading); return nil })
 	if !t.only.isLong {
 		for i := range t.flags.Tellers {
-			load.Go(func() error { return t.runTeller(loading, t.workload, firstTeller+i, t.flags.Seed) })
+			load.Go(func() error { return runTeller(loading, t.workload, t.ledger, firstTeller+i, t.flags.Seed) })
 		}
 		b := &backups{nemesis: t.nemesis, nodes: t.cluster.Nodes, numbers: newNumberClient(t.flags.Partitions, 0)}
 		if t.flags.Backups > 0 {

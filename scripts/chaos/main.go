@@ -22,6 +22,7 @@ func main() {
 		Examples   examplesCommand   `cmd:"" help:"Inject faults into the example applications of the cluster library, and check what they promise."`
 		Upgrade    upgradeCommand    `cmd:"" help:"Replace the binaries of a cluster one after another, roll back, and upgrade permanently, under the load and checks of the command faults."`
 		Continuous continuousCommand `cmd:"" help:"Inject faults into a cluster, its continuous backup and its standby, and check restored points and the promotion."`
+		Observe    observeCommand    `cmd:"" help:"Check a cluster that you have started, while you inject the faults. It is safe beside real data."`
 		Check      checkCommand      `cmd:"" help:"Check the history of an earlier run again."`
 	}{})
 }

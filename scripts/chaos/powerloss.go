@@ -163,7 +163,7 @@ func (t *powerLossTest) cutPowerUnderLoad(ctx context.Context) error {
 	}
 	for i := range t.flags.Tellers {
 		seed := t.random.Uint64()
-		load.Go(func() error { return t.runTeller(loading, t.workloads[0], firstTeller+i, seed) })
+		load.Go(func() error { return runTeller(loading, t.workloads[0], t.ledger, firstTeller+i, seed) })
 	}
 	admin := rand.New(rand.NewPCG(t.random.Uint64(), 0))
 	load.Go(func() error { t.sendAdminCommands(loading, admin); return nil })

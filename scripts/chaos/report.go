@@ -102,14 +102,65 @@ func checkOutages(outages []outage, longest time.Duration) error {
 	return errors.Join(errs...)
 }
 
-// printReport prints what happened, and returns all outages.
-func printReport(w io.Writer, operations []history.Operation, faults []*fault, took time.Duration) []outage {
+// minRefusal is the shortest time without a write that longestRefusal takes for an outage, rather than for latency.
+const minRefusal = 500 * time.Millisecond
+
+// longestRefusal returns the longest period in which some key did not serve the writes of clients. Unlike the outages
+// of findOutages, it may be longer than any key is in use, and need not have ended.
+func longestRefusal(operations []history.Operation) (longest outage) {
+	writes := slices.DeleteFunc(slices.Clone(operations), func(o history.Operation) bool { return !o.IsWrite() })
+	slices.SortFunc(writes, func(a, b history.Operation) int { return cmp.Compare(a.Return, b.Return) })
+
+	// A key's refusal lasts from the first attempt after a served write until the next served write, or the last attempt.
+	var refusals []outage
+	open := map[string]outage{}
+	servedAt := map[string]time.Duration{}
+	for i := range writes {
+		o := &writes[i]
+		start := max(o.Call, servedAt[o.Key])
+		if earlier, ok := open[o.Key]; ok {
+			start = min(start, earlier.start)
+		}
+		open[o.Key] = outage{start: start, end: o.Return}
+
+		if o.Outcome == history.Applied || o.Outcome == history.ConditionFailed {
+			refusals = append(refusals, open[o.Key])
+			delete(open, o.Key)
+			servedAt[o.Key] = o.Return
+		}
+	}
+	refusals = slices.AppendSeq(refusals, maps.Values(open))
+	refusals = slices.DeleteFunc(refusals, func(o outage) bool { return o.length() < minRefusal })
+	slices.SortFunc(refusals, func(a, b outage) int { return cmp.Compare(a.start, b.start) })
+
+	// Join the refusals of all keys, across the pauses between attempts.
+	var joined outage
+	for i, next := range refusals {
+		if i == 0 || next.start > joined.end+minRefusal {
+			joined = next
+		}
+		joined.end = max(joined.end, next.end)
+		if joined.length() > longest.length() {
+			longest = joined
+		}
+	}
+	return longest
+}
+
+// printSummary prints the outcomes of the operations.
+func printSummary(w io.Writer, operations []history.Operation, took time.Duration) (slowest *history.Operation) {
 	s := history.Summarize(operations, reason)
 	fmt.Fprintf(w, "\n%d operations in %.0f s: %d writes acknowledged, %d reads, %d conditions failed, %d not applied, %d of unknown outcome\n",
 		len(operations), took.Seconds(), s.Acknowledged, s.Reads, s.ConditionsFailed, s.NotApplied, s.Unknown)
 	for _, r := range slices.Sorted(maps.Keys(s.Reasons)) {
 		fmt.Fprintf(w, "  not applied: %d %s\n", s.Reasons[r], r)
 	}
+	return s.Slowest
+}
+
+// printReport prints what happened, and returns all outages.
+func printReport(w io.Writer, operations []history.Operation, faults []*fault, took time.Duration) []outage {
+	slowest := printSummary(w, operations, took)
 	kinds := map[string]int{}
 	for _, f := range faults {
 		kinds[f.kind]++
@@ -137,9 +188,9 @@ func printReport(w io.Writer, operations []history.Operation, faults []*fault, t
 		}
 		fmt.Fprintf(w, "%6.1f s  %s (%s, from %.1f s on%s)\n", o.length().Seconds(), cause, o.key, o.start.Seconds(), lasted)
 	}
-	if s.Slowest != nil {
+	if slowest != nil {
 		fmt.Fprintf(w, "Slowest successful request: %.1f s (%s at %s, from %.1f s on)\n",
-			(s.Slowest.Return - s.Slowest.Call).Seconds(), s.Slowest.Kind, s.Slowest.Node, s.Slowest.Call.Seconds())
+			(slowest.Return - slowest.Call).Seconds(), slowest.Kind, slowest.Node, slowest.Call.Seconds())
 	}
 	return outages
 }

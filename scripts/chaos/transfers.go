@@ -7,14 +7,15 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/ledger"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // runTeller makes transfers across partitions until ctx is done.
-func (n *nemesis) runTeller(ctx context.Context, w *workload.Workload, number int, seed uint64) error {
-	if err := w.RunTeller(ctx, n.ledger, number, seed); err != nil {
-		return violation("teller %d at %.1f s: %v", number, time.Since(n.start).Seconds(), err)
+func runTeller(ctx context.Context, w *workload.Workload, l *ledger.Ledger, number int, seed uint64) error {
+	if err := w.RunTeller(ctx, l, number, seed); err != nil {
+		return violation("teller %d at %.1f s: %v", number, time.Since(w.Start).Seconds(), err)
 	}
 	return nil
 }

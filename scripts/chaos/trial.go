@@ -105,7 +105,7 @@ func (t *trial) runCluster(ctx context.Context, n *nemesis, o *cluster.Options) 
 		defer func() { n.cluster.Kill()() }() // after SIGTERM, the servers would wait for each other
 	}
 	if o.Secure {
-		workload.UseCertificates(n.cluster.Client)
+		workload.UseCredentials(n.cluster.Client, nil)
 	}
 	if o.Machine != nil {
 		err = startWithBallast(ctx, n.cluster)

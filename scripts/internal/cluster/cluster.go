@@ -73,7 +73,16 @@ type Member struct {
 
 	security []string     // the flags for certificates, or --insecure
 	https    *http.Client // nil: requests use plain HTTP
+	url      string       // set only by External
 }
+
+// External returns a node that someone else runs at a base URL. Its process never starts.
+func External(name, url string) *Member {
+	return &Member{Process: &Process{Name: name}, Node: true, url: url}
+}
+
+// IsExternal reports whether the member comes from External.
+func (m *Member) IsExternal() bool { return m.url != "" }
 
 // Cluster is a set of processes. Join and Remove must not run concurrently with other methods.
 type Cluster struct {

@@ -27,6 +27,9 @@ type Response struct {
 
 // URL returns the member's address with its scheme.
 func (m *Member) URL() string {
+	if m.IsExternal() {
+		return m.url
+	}
 	if m.https != nil {
 		return "https://" + m.HTTP
 	}

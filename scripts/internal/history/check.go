@@ -31,11 +31,11 @@ func (v *Verdict) Print(w io.Writer) {
 	}
 	switch v.Result {
 	case porcupine.Ok:
-		fmt.Fprintln(w, "Verdict: every key is linearizable")
+		fmt.Fprintln(w, "Every key is linearizable")
 	case porcupine.Illegal:
-		fmt.Fprintf(w, "Verdict: NOT LINEARIZABLE: %s; see %s\n", v.Key, v.Visualization)
+		fmt.Fprintf(w, "NOT LINEARIZABLE: %s; see %s\n", v.Key, v.Visualization)
 	default:
-		fmt.Fprintf(w, "Verdict: not decided in time: %s\n", v.Key)
+		fmt.Fprintf(w, "Linearizability was not decided in time: %s\n", v.Key)
 	}
 }
 

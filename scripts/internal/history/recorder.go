@@ -56,10 +56,13 @@ func (r *Recorder) Keys() []string {
 }
 
 // Operations returns a copy of the recorded operations.
-func (r *Recorder) Operations() []Operation {
+func (r *Recorder) Operations() []Operation { return r.OperationsFrom(0) }
+
+// OperationsFrom is like Operations, but leaves out the first ones.
+func (r *Recorder) OperationsFrom(index int) []Operation {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Clone(r.operations)
+	return slices.Clone(r.operations[index:])
 }
 
 // Close closes the file.

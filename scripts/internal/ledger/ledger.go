@@ -15,20 +15,12 @@ import (
 )
 
 const (
-	Prefix    = "bank-" // all keys begin with Prefix
+	Prefix    = "bank-" // all keys begin with Prefix, after Ledger.Scope
 	Groups    = 100     // no transfer leaves its group, so each group adds up to 0
 	GroupSize = 10
 
 	lastUnit = 1e17 // the highest receipt of a 64-bit value
 )
-
-// Group returns the accounts of a group.
-func Group(number int) (keys []string) {
-	for i := range GroupSize {
-		keys = append(keys, fmt.Sprintf("%saccount-%d-%d", Prefix, number, i))
-	}
-	return keys
-}
 
 // Receipt is the digit of a key's value that has the weight Unit.
 type Receipt struct {
@@ -63,11 +55,21 @@ type State map[string]int64
 
 // Ledger records all transfers of a run. It is safe for concurrent use, and its zero value is empty.
 type Ledger struct {
+	Scope string // if set, all keys begin with Scope
+
 	mu         sync.Mutex
 	transfers  []*Transfer
 	last       map[int]Receipt // by client
 	groupReads int
 	audits     int
+}
+
+// Group returns the accounts of a group.
+func (l *Ledger) Group(number int) (keys []string) {
+	for i := range GroupSize {
+		keys = append(keys, fmt.Sprintf("%saccount-%d-%d", l.Scope+Prefix, number, i))
+	}
+	return keys
 }
 
 // Begin records a transfer before it is sent, and sets its receipt.
@@ -80,7 +82,7 @@ func (l *Ledger) Begin(t *Transfer) {
 	}
 
 	// Use the next digit of the client's current key, or start a new key if that one is full.
-	t.Receipt = Receipt{fmt.Sprintf("%sreceipts-%d", Prefix, len(l.transfers)), 1}
+	t.Receipt = Receipt{fmt.Sprintf("%sreceipts-%d", l.Scope+Prefix, len(l.transfers)), 1}
 	if last, ok := l.last[t.Client]; ok && last.Unit < lastUnit {
 		t.Receipt = Receipt{last.Key, 10 * last.Unit}
 	}
@@ -105,7 +107,7 @@ func (l *Ledger) Keys() (keys []string) {
 	defer l.mu.Unlock()
 
 	for i := range Groups {
-		keys = append(keys, Group(i)...)
+		keys = append(keys, l.Group(i)...)
 	}
 	for _, t := range l.transfers {
 		if t.Receipt.Unit == 1 {

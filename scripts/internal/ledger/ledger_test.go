@@ -32,7 +32,7 @@ func TestAudit(t *testing.T) {
 	} {
 		var l Ledger
 		state := State{}
-		accounts := Group(Groups - 1)
+		accounts := l.Group(Groups - 1)
 		apply := func(outcome history.Outcome, debits, credits, receipts int64) time.Time {
 			one := &Transfer{From: accounts[0], To: accounts[1], Amount: 7}
 			l.Begin(one)
@@ -60,7 +60,7 @@ func TestAudit(t *testing.T) {
 func TestAuditRejectsLaterTransfer(t *testing.T) {
 	t.Parallel()
 	var l Ledger
-	later := &Transfer{From: Group(0)[0], To: Group(0)[1], Amount: 7}
+	later := &Transfer{From: l.Group(0)[0], To: l.Group(0)[1], Amount: 7}
 	l.Begin(later)
 
 	state := State{later.From: -7, later.To: 7, later.Receipt.Key: 1}

@@ -19,7 +19,7 @@ func (c *SeveralKeys) list(keys *KeySet) error {
 		q.prefix = string(keys.group(c.Random.IntN(groupsPerSet)))
 	case p == 5:
 		// A long run has many keys.
-		q.prefix = ""
+		q.prefix = keys.Scope
 		q.after = keys.Prefix
 		q.limit = 20
 		q.pages = 3

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,8 +10,11 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
@@ -80,12 +84,39 @@ type response struct {
 }
 
 // httpClient sends requests to one node each, without the retries of the Go client.
-var httpClient = &http.Client{Transport: transport}
+var httpClient = &http.Client{
+	Transport:     transport,
+	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // it would reveal the token
+}
 
 var transport = &http.Transport{MaxIdleConnsPerHost: 8, IdleConnTimeout: 10 * time.Second}
 
-// UseCertificates makes this package's own requests use certificates. Call it before the first request.
-func UseCertificates(c *certs.Store) { transport.DialTLSContext = c.DialHTTP }
+// UseCredentials sets the certificates and the token of this package's own requests. Either may be nil. No request may
+// be running.
+func UseCredentials(c *certs.Store, token *client.Token) {
+	if c != nil {
+		transport.DialTLSContext = c.DialHTTP
+	}
+	httpClient.Transport = transport
+	if token != nil {
+		httpClient.Transport = token.Transport(transport)
+	}
+}
+
+// StatusOf sends a GET to a node, once, and returns the status of its response, or 0 if there is none.
+func StatusOf(ctx context.Context, m *cluster.Member, path string) int {
+	return send(ctx, m.URL(), path, nil).status
+}
+
+// proxyError returns an error if a response comes from a load balancer that could not get one from a node.
+func proxyError(resp *http.Response) error {
+	isFromServer := resp.Header.Get("Holdfast-Node") != "" || resp.Header.Get("Holdfast-Coordinator") != ""
+	isProblem := strings.Contains(resp.Header.Get("Content-Type"), "json")
+	if isFromServer || isProblem || resp.StatusCode < http.StatusBadGateway || resp.StatusCode > http.StatusGatewayTimeout {
+		return nil
+	}
+	return fmt.Errorf("status %d from a proxy", resp.StatusCode)
+}
 
 // closeIdleConnections closes connections that no request uses.
 func closeIdleConnections() { httpClient.CloseIdleConnections() }
@@ -118,7 +149,7 @@ func send(ctx context.Context, address, path string, body any, headers ...string
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	if err != nil {
+	if err = cmp.Or(err, proxyError(resp)); err != nil {
 		return response{err: err}
 	}
 	return response{status: resp.StatusCode, body: text}

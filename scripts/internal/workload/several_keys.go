@@ -13,6 +13,7 @@ import (
 
 // KeySet has the keys that are in use at a time.
 type KeySet struct {
+	Scope  string // see Workload.Scope
 	Prefix string // all keys of the set begin with Prefix
 	Keys   []string
 }

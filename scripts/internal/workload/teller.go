@@ -46,7 +46,7 @@ func (w *Workload) RunTeller(ctx context.Context, l *ledger.Ledger, number int, 
 
 	for err == nil && wait.Sleep(ctx, Between(c.Random, 0, 2*w.Pause+time.Millisecond)) {
 		// half of all requests compete for group 0
-		keys := ledger.Group(c.Random.IntN(2) * c.Random.IntN(ledger.Groups))
+		keys := l.Group(c.Random.IntN(2) * c.Random.IntN(ledger.Groups))
 		if c.Random.IntN(4) == 0 {
 			var state ledger.State
 			if state, err = via.readGroup(keys); err == nil && state != nil {

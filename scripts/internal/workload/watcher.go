@@ -95,6 +95,9 @@ func (w *Watcher) follow(ctx context.Context, address string, s *partitionlog.St
 		return errors.Join(err, context.Cause(ctx))
 	}
 	defer response.Body.Close()
+	if err := proxyError(response); err != nil {
+		return err
+	}
 	if response.StatusCode != http.StatusOK {
 		text, _ := io.ReadAll(response.Body)
 		err := fmt.Errorf("status %d: %.300s", response.StatusCode, text)

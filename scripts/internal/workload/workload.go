@@ -48,8 +48,11 @@ type Workload struct {
 	HasLongTTLs bool // see Session.HasLongTTLs
 	// UncheckedUpTo, if set, sorts after all keys that are not in the history. No client lists or watches those.
 	UncheckedUpTo string
-	// Certificates are those of the clients. Nil: the nodes use plain HTTP. UseCertificates needs the same ones.
+	// Scope, if set, is the beginning of Prefix. No client lists or watches other keys, which may be in use by others.
+	Scope string
+	// Certificates and Token are those of the clients, or nil. UseCredentials needs the same ones.
 	Certificates *certs.Store
+	Token        *client.Token
 	Retries      atomic.Int64 // writes that were retried and got a response
 	values       atomic.Int64
 }
@@ -58,9 +61,9 @@ type Workload struct {
 // the checker needs short histories. At the end, clients read the old keys again.
 func (w *Workload) keys(at time.Duration) KeySet {
 	if w.FixedKeys != nil {
-		return KeySet{Prefix: w.Prefix, Keys: w.FixedKeys}
+		return KeySet{Scope: w.Scope, Prefix: w.Prefix, Keys: w.FixedKeys}
 	}
-	out := KeySet{Prefix: fmt.Sprintf("%s-%d-", w.Prefix, at/cmp.Or(w.KeyLifetime, keySetLifetime))}
+	out := KeySet{Scope: w.Scope, Prefix: fmt.Sprintf("%s-%d-", w.Prefix, at/cmp.Or(w.KeyLifetime, keySetLifetime))}
 	for i := range w.Keys {
 		out.Keys = append(out.Keys, out.Prefix+strconv.Itoa(i))
 	}
@@ -92,10 +95,8 @@ func (w *Workload) newSession(number int, seed uint64) *Session {
 // makes equal choices.
 func (w *Workload) newClient(number int, seed uint64) (*Client, error) {
 	c := &Client{w: w, Session: w.newSession(number, seed)}
-	config := client.Config{RoundRobin: true, Certificates: w.Certificates}
-	for _, m := range w.Nodes {
-		config.Servers = append(config.Servers, m.HTTP)
-	}
+	config := w.clientConfig(w.Nodes...)
+	config.RoundRobin = true
 	var err error
 	switch number % 3 {
 	case 0:
@@ -106,12 +107,20 @@ func (w *Workload) newClient(number int, seed uint64) (*Client, error) {
 	default:
 		c.clients = map[*cluster.Member]*client.Client{}
 		for _, m := range w.Nodes {
-			one, failed := client.New(client.Config{Servers: []string{m.HTTP}, Certificates: w.Certificates})
+			one, failed := client.New(w.clientConfig(m))
 			c.clients[m] = one
 			err = errors.Join(err, failed)
 		}
 	}
 	return c, err
+}
+
+func (w *Workload) clientConfig(nodes ...*cluster.Member) client.Config {
+	config := client.Config{Certificates: w.Certificates, Token: w.Token}
+	for _, m := range nodes {
+		config.Servers = append(config.Servers, m.URL())
+	}
+	return config
 }
 
 // KnowsAllNodes reports whether the client of RunClient with that number goes to another node after a failure.
@@ -187,7 +196,8 @@ func (w *Workload) chooseNode(random *rand.Rand) *cluster.Member {
 }
 
 func (w *Workload) canRespond(m *cluster.Member) bool {
-	return m.Running() && !m.Paused() && (w.IsReachable == nil || w.IsReachable(m))
+	isRunning := m.IsExternal() || (m.Running() && !m.Paused())
+	return isRunning && (w.IsReachable == nil || w.IsReachable(m))
 }
 
 // NewSeveralKeys returns a client that lists, and sends batches and transactions.
@@ -210,6 +220,7 @@ func NewWatchers(w *Workload, count, first int, seed uint64) (out []*Watcher) {
 		one := &Watcher{Number: first + i, Start: w.Start, Random: rand.New(rand.NewPCG(seed, uint64(first+i)))}
 		switch i {
 		case 0: // the first watcher watches everything that it can check
+			one.Prefix = w.Scope
 			if w.UncheckedUpTo != "" {
 				one.Prefix = w.Prefix
 			}
@@ -231,7 +242,7 @@ func NewWatchers(w *Workload, count, first int, seed uint64) (out []*Watcher) {
 // newClientOf returns a client that uses only one node.
 func (w *Workload) newClientOf(m *cluster.Member, number int, seed uint64) (c *Client, err error) {
 	c = &Client{w: w, Session: w.newSession(number, seed)}
-	c.Session.Client, err = client.New(client.Config{Servers: []string{m.HTTP}, Certificates: w.Certificates})
+	c.Session.Client, err = client.New(w.clientConfig(m))
 	return c, err
 }
 
