@@ -3,7 +3,7 @@ package boltstorage
 import (
 	"fmt"
 	"os"
-	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 
@@ -104,51 +104,67 @@ func TestWriteAfterDropIsCheap(t *testing.T) {
 	for i := range 5 {
 		put(t, s, "partition-0", fmt.Sprint(i), make([]byte, 1000*os.Getpagesize()))
 	}
+	bytesOfSmallWrite()
 	want := bytesOfSmallWrite()
 	if err := s.Drop("partition-0"); err != nil {
 		t.Fatal(err)
 	}
 
+	bytesOfSmallWrite() // this one may make room for the next ones
 	if got := bytesOfSmallWrite(); got > want {
 		t.Errorf("a small write takes %d bytes after the drop, want at most the %d from before", got, want)
 	}
 }
 
-// Earlier releases use bbolt's default options, and must open the file after a rollback.
-func TestFileOpensWithDefaultOptions(t *testing.T) {
+// Partitions move away and back again, also across restarts.
+func TestDroppedSpaceIsReused(t *testing.T) {
 	t.Parallel()
-	for name, stop := range map[string]func(*Storage) error{
-		"after Close":   (*Storage).Close,
-		"after a crash": func(s *Storage) error { return s.db.Close() },
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			dir := t.TempDir()
+	for _, valueBytes := range []int{100, 5000, 200_000} {
+		const partitionBytes, batchBytes, moves = 2 << 20, 200_000, 12
+		dir := t.TempDir()
+		fill := func(s *Storage, prefix string) {
+			for batch := range partitionBytes / batchBytes {
+				var changes []cluster.Change
+				for i := range batchBytes / valueBytes {
+					key := fmt.Sprintf("%s/%03d/%04d", prefix, batch, i)
+					changes = append(changes, cluster.Change{Key: key, Value: make([]byte, valueBytes)})
+				}
+				if err := s.Apply("partition-0", changes); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+
+		var sizes []int64
+		for move := range moves {
 			s := open(t, dir)
-			put(t, s, "partition-0", "dropped", make([]byte, cluster.MaxValueBytes))
-			put(t, s, "partition-1", "kept", []byte("value"))
 			if err := s.Drop("partition-0"); err != nil {
 				t.Fatal(err)
 			}
-			if err := stop(s); err != nil {
-				t.Fatal(err)
+			prefix := fmt.Sprint(move)
+			fill(s, prefix)
+
+			keys := 0
+			err := s.Scan("partition-0", "", func(key string, _ []byte) bool {
+				keys++
+				return strings.HasPrefix(key, prefix)
+			})
+			if want := partitionBytes / batchBytes * (batchBytes / valueBytes); err != nil || keys != want {
+				t.Fatalf("move %d: got %d keys and %v, want the %d new keys", move, keys, err, want)
 			}
 
-			db, err := bbolt.Open(filepath.Join(dir, "store.db"), 0o600, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer db.Close()
-
-			_ = db.View(func(tx *bbolt.Tx) error {
+			_ = s.db.View(func(tx *bbolt.Tx) error {
 				for err := range tx.Check() {
 					t.Error(err)
 				}
-				if got := tx.Bucket([]byte("partition-1")).Get([]byte("kept")); string(got) != "value" {
-					t.Errorf("got %q, want the stored value", got)
-				}
+				sizes = append(sizes, tx.Size())
 				return nil
 			})
-		})
+			s.Close()
+		}
+
+		if sizes[moves-1] > sizes[0]+partitionBytes/2 {
+			t.Errorf("values of %d bytes: the file has grown with each move: %v", valueBytes, sizes)
+		}
 	}
 }

@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"go.etcd.io/bbolt"
-	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
@@ -26,8 +25,11 @@ import (
 
 // Storage implements cluster.Storage with one bucket for each partition. It is safe for concurrent use.
 type Storage struct {
-	db         *bbolt.DB
-	committing sync.Mutex // held during a commit of Apply
+	db *bbolt.DB
+
+	committing sync.Mutex // held during each commit, and guards the next two fields
+	hasDropped bool       // droppedBucket may contain data
+	margin     int64      // further bytes that makeRoom keeps free; see noteGrowth
 
 	mu   sync.Mutex // guards next
 	next *commit    // the commit that writes can still join, or nil
@@ -47,37 +49,33 @@ type write struct {
 }
 
 // Open opens the file store.db in a directory, and creates both if they do not exist. It fails after a second if
-// another process has the file open. If the last process did not call Close, Open reads the whole file.
+// another process has the file open.
 func Open(dir string) (*Storage, error) {
 	if err := datadir.MakeDir(dir); err != nil {
 		return nil, fmt.Errorf("create the directory of the storage: %w", err)
 	}
 
-	// A dropped partition leaves many free pages. By default, every commit would sort and write the list of them all:
-	// 536 KiB after a drop of 256 MiB.
-	options := &bbolt.Options{Timeout: time.Second, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}
-	db, err := bbolt.Open(filepath.Join(dir, "store.db"), 0o600, options)
+	db, err := bbolt.Open(filepath.Join(dir, "store.db"), 0o600, &bbolt.Options{Timeout: time.Second})
 	if err != nil {
 		return nil, fmt.Errorf("open %s, which no other process may use: %w", dir, err)
 	}
 	if err := datadir.SyncDir(dir); err != nil { // bbolt does not make the name of a new file durable
 		return nil, errors.Join(err, db.Close())
 	}
-	return &Storage{db: db}, nil
+
+	s := &Storage{db: db}
+	err = db.View(func(tx *bbolt.Tx) error {
+		s.hasDropped = tx.Bucket(droppedBucket) != nil
+		return nil
+	})
+	if err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return s, nil
 }
 
 // Close closes the file. Call it after Client.Leave or Client.Close has returned.
-func (s *Storage) Close() error {
-	// The last commit stores the list of free pages, so that the next Open need not search the file for them.
-	err := s.db.Update(func(*bbolt.Tx) error {
-		s.db.NoFreelistSync = false
-		return nil
-	})
-	if errors.Is(err, bolterrors.ErrDatabaseNotOpen) {
-		return nil
-	}
-	return errors.Join(err, s.db.Close())
-}
+func (s *Storage) Close() error { return s.db.Close() }
 
 // Get implements cluster.Storage.
 func (s *Storage) Get(partition, key string) (value []byte, found bool, err error) {
@@ -118,15 +116,30 @@ func (s *Storage) run(c *commit) {
 	s.next = nil
 	s.mu.Unlock()
 
-	c.err = s.db.Update(func(tx *bbolt.Tx) error {
-		for _, w := range c.writes {
+	c.err = s.store(c.writes)
+	close(c.done)
+}
+
+// store applies writes in one transaction. The caller holds committing.
+func (s *Storage) store(writes []write) error {
+	if err := s.makeRoom(writes); err != nil {
+		return err
+	}
+
+	var sizeBefore int64
+	err := s.db.Update(func(tx *bbolt.Tx) error {
+		sizeBefore = tx.Size()
+		for _, w := range writes {
 			if err := w.apply(tx); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
-	close(c.done)
+	if err != nil {
+		return err
+	}
+	return s.noteGrowth(sizeBefore)
 }
 
 func (w write) apply(tx *bbolt.Tx) error {
@@ -162,15 +175,5 @@ func (s *Storage) Scan(partition, from string, yield func(key string, value []by
 			key, value = c.Next()
 		}
 		return nil
-	})
-}
-
-// Drop implements cluster.Storage.
-func (s *Storage) Drop(partition string) error {
-	return s.db.Update(func(tx *bbolt.Tx) error {
-		if tx.Bucket([]byte(partition)) == nil {
-			return nil
-		}
-		return tx.DeleteBucket([]byte(partition))
 	})
 }

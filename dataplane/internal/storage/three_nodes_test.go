@@ -35,7 +35,7 @@ var threeNodesCases = []threeNodesCase{
 	{name: "pipelines-64-partitions", partitions: 64, round: 512, maxMessages: 0.85},
 }
 
-// BenchmarkThreeNodes measures a write at three nodes. make instructions counts its instructions.
+// BenchmarkThreeNodes measures a write at three nodes.
 func BenchmarkThreeNodes(b *testing.B) {
 	for _, c := range threeNodesCases {
 		b.Run(c.name, func(b *testing.B) {
