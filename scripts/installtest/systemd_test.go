@@ -225,10 +225,9 @@ func checkRestrictions(t *testing.T, m machine) {
 // partitions, for reads beyond the page cache, for the workers of scripts, and for backups.
 func (s site) checkSystemCalls(t *testing.T, machines []machine) {
 	t.Helper()
-	run(t, s.admin.shell(`
-		{ seq -f '{"key":"files/%g","value":"v"}' 5000; echo '{"end":true}'; } | holdfast import
-		holdfast compact --all`))
+	run(t, s.admin.shell(`{ seq -f '{"key":"files/%g","value":"v"}' 5000; echo '{"end":true}'; } | holdfast import`))
 	for _, m := range machines {
+		run(t, m.shell("holdfast compact"))
 		run(t, m.shell("sync; find /var/lib/holdfast/node -type f -exec dd if={} iflag=nocache count=0 status=none ';'"))
 	}
 
@@ -240,10 +239,10 @@ func (s site) checkSystemCalls(t *testing.T, machines []machine) {
 	run(t, s.admin.shell(`
 		holdfast backup init backups; holdfast backup create backups
 		holdfast delete --prefix files/ --yes
-		holdfast compact --all
 		holdfast debug`))
 
 	for _, m := range machines {
+		run(t, m.shell("holdfast compact"))
 		check(t, m.prints(restarts, "0 0"))
 	}
 }
