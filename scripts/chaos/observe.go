@@ -249,7 +249,7 @@ func (o *observation) deleteKeys(ctx context.Context) error {
 }
 
 func (o *observation) printAvailability(operations []history.Operation) {
-	fmt.Fprintf(o.out, "\nAcknowledged writes: %d\n", countAcknowledged(operations))
+	fmt.Fprintf(o.out, "\nAcknowledged writes: %d\n", history.Summarize(operations, reason).Acknowledged)
 	fmt.Fprintf(o.out, "Times that a server stopped responding: %d\n", o.target.failures.Load())
 	if longest := longestRefusal(operations); longest.length() >= minRefusal {
 		fmt.Fprintf(o.out, "Longest outage: some keys took no writes for %.1f s, from %.1f s on\n", longest.length().Seconds(), longest.start.Seconds())

@@ -183,7 +183,8 @@ func servingStaleReads(node http.Handler) http.Handler {
 		response := httptest.NewRecorder()
 		node.ServeHTTP(response, r)
 		if response.Code == http.StatusOK {
-			if old, _ := first.LoadOrStore(r.URL.Path, response); gets.Add(1)%10 == 0 {
+			old, _ := first.LoadOrStore(r.URL.Path, response)
+			if gets.Add(1)%10 == 0 {
 				response = old.(*httptest.ResponseRecorder)
 			}
 		}

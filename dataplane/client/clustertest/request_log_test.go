@@ -37,7 +37,8 @@ func (l *requestLog) take() (lines []string) {
 	synctest.Wait() // a node logs a request after its response
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	lines, l.lines = l.lines, nil
+	lines = l.lines
+	l.lines = nil
 	return lines
 }
 
