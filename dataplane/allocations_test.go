@@ -4,7 +4,6 @@ package dataplane
 
 import (
 	"fmt"
-	"go/build"
 	"io"
 	"runtime"
 	"runtime/debug"
@@ -35,11 +34,6 @@ func TestWriteAllocations(t *testing.T) { // the runtime counts for all goroutin
 	}
 	const ok, isJSON = "HTTP/1.1 20", "Content-Type: application/json\r\n"
 
-	batchObjects := uint64(131)
-	if slices.Contains(build.Default.ReleaseTags, "go1.27") { // the same code allocates more with that Go
-		batchObjects++
-	}
-
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 3, 1, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
 		<-time.After(10 * time.Second) // the primary gets its lease
@@ -59,7 +53,7 @@ func TestWriteAllocations(t *testing.T) { // the runtime counts for all goroutin
 			{"PUT of a new key", "n1", overHTTP("PUT /v1/kv/k#", "", value), ok, 78, 6600},
 			{"DELETE", "n1", overHTTP("DELETE /v1/kv/k#", "", ""), ok, 66, 5500},
 			{"transaction", "n1", overHTTP("POST /v1/txn", isJSON, `{"then":`+puts+"}"), ok, 134, 13300},
-			{"batch", "n1", overHTTP("POST /v1/batch", isJSON, `{"operations":`+puts+"}"), ok, batchObjects, 12300},
+			{"batch", "n1", overHTTP("POST /v1/batch", isJSON, `{"operations":`+puts+"}"), ok, 132, 12300},
 			{"SET", "n1", "*3\r\n" + set, "+OK", 48, 2950},
 			{"SET with a TTL", "n1", "*5\r\n" + set + "$2\r\nEX\r\n$4\r\n3600\r\n", "+OK", 50, 3050},
 			{"INCR", "n1", "*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n", ":", 67, 3900},

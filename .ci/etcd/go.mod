@@ -1,7 +1,7 @@
 // The etcd that make bench and make scale measure, with the dependencies of its release.
 module github.com/holdfast-io/holdfast/scripts/etcd
 
-go 1.26.0
+go 1.27.0
 
 tool go.etcd.io/etcd/server/v3
 

@@ -2,11 +2,10 @@ package access
 
 import (
 	"encoding/json"
+	strictjson "encoding/json/v2"
 	"slices"
 	"unicode"
 	"unicode/utf8"
-
-	strictjson "github.com/go-json-experiment/json"
 
 	"github.com/holdfast-io/holdfast/partition/database"
 )

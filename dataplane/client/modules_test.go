@@ -14,10 +14,7 @@ func TestClientNeedsFewModules(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	allowed := []string{
-		"github.com/cenkalti/backoff/v5", "github.com/go-json-experiment/json", "github.com/tidwall/btree",
-		"golang.org/x/sys", "golang.org/x/text",
-	}
+	allowed := []string{"github.com/cenkalti/backoff/v5", "github.com/tidwall/btree", "golang.org/x/sys", "golang.org/x/text"}
 	for _, module := range strings.Fields(string(out)) {
 		if !slices.Contains(allowed, module) {
 			t.Errorf("the client imports %s, want only %v", module, allowed)

@@ -2,12 +2,11 @@ package httpguard
 
 import (
 	"encoding"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"reflect"
 	"strings"
-
-	"github.com/go-json-experiment/json"
 )
 
 // DecodeJSON decodes the body of a request strictly: unknown, duplicate or differently cased members, strings that
