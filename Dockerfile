@@ -11,7 +11,7 @@ ARG VERSION=devel
 ENV CGO_ENABLED=0
 RUN go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$VERSION" -o bin/holdfast ./cmd/holdfast
 RUN mkdir -p bin/root/data && mkdir -m 1777 bin/root/tmp
-RUN mkdir bin/licenses && cp LICENSE bin/licenses && scripts/licenses.sh >bin/licenses/THIRD-PARTY-LICENSES
+RUN mkdir bin/licenses && cp LICENSE bin/licenses && scripts/release/licenses.sh >bin/licenses/THIRD-PARTY-LICENSES
 
 FROM scratch
 # Backups to S3 need the root certificates.

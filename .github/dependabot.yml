@@ -2,8 +2,8 @@
 version: 2
 updates:
   - package-ecosystem: gomod
-    # scripts/compare imports the product, so the two must be updated in one pull request.
-    directories: [/, /scripts/compare]
+    # scripts/bench/compare imports the product, so the two must be updated in one pull request.
+    directories: [/, /scripts/bench/compare]
     allow:
       - dependency-type: all
     schedule:
@@ -23,7 +23,7 @@ updates:
         versions: [">= 0.7.0"]
 
   - package-ecosystem: gomod
-    directories: [/.ci, /.ci/*, /scripts/dist, /scripts/installtest, /scripts/processtest/testdata/goclient]
+    directories: [/.ci, /.ci/*, /scripts/release/dist, /scripts/release/installtest, /scripts/processtest/testdata/goclient]
     allow:
       - dependency-type: all # go.mod lists tools as indirect
     schedule:
@@ -33,7 +33,7 @@ updates:
         patterns: ["*"]
 
   - package-ecosystem: npm
-    directories: [/docs/.vitepress, /scripts/compare/clients, /scripts/processtest/testdata/web]
+    directories: [/docs/.vitepress, /scripts/bench/compare/clients, /scripts/processtest/testdata/web]
     schedule:
       interval: quarterly
     groups:

@@ -1,7 +1,7 @@
 package datadir
 
-// unsafeSkipSyncs is empty in every real build. Only the linker can set it, which scripts/test.sh does for the unit
-// tests: they cannot observe whether data reaches the disk, and would wait for a laptop's drive for many minutes.
+// unsafeSkipSyncs is empty in every real build. Only the linker can set it, which scripts/check/test.sh does for the
+// unit tests: they cannot observe whether data reaches the disk, and would wait for a laptop's drive for many minutes.
 // scripts/demo does the same on a slow drive.
 var unsafeSkipSyncs string
 

@@ -12,13 +12,14 @@ import (
 // releaseRepository creates a repository without tags, in which 0.9.0 and 0.10.0 are released. It has the real scripts
 // for releases and stages, but its stages only print their names, and the one that $BROKEN names fails.
 const releaseRepository = `
-	mkdir -p scripts bin dataplane "$ARCHIVES"
-	cp "$SCRIPTS"/{release,releases,stages}.sh scripts
-	cat >scripts/check.sh <<-'END'
+	mkdir -p scripts/{check,release} bin dataplane "$ARCHIVES"
+	cp "$SCRIPTS"/release/{release,releases}.sh scripts/release
+	cp "$SCRIPTS"/check/stages.sh scripts/check
+	cat >scripts/check/check.sh <<-'END'
 		#!/usr/bin/env bash
 		set -euo pipefail
 		work=$(mktemp -d)
-		source scripts/stages.sh
+		source scripts/check/stages.sh
 		run() { echo "<$1>"; [[ $1 != "${BROKEN:-}" ]]; }
 		prerelease() { stage install run install; stage chart run chart; }
 		nightly() { stage unit run unit; stage chaos run chaos; }
@@ -28,7 +29,7 @@ const releaseRepository = `
 		#!/bin/sh
 		if [ "$1" = env ]; then echo "${GO:-go1.27.3}"; else [ "$BROKEN" != golden ] && touch "$ARCHIVES/$4.zip"; fi
 	END
-	chmod +x bin/go scripts/*.sh
+	chmod +x bin/go scripts/*/*.sh
 	echo /bin/ >.gitignore
 	printf '## [Unreleased]\n- A change.\n' >CHANGELOG.md
 	printf 'vulncheck build dist:\n\t@true\n' >Makefile
@@ -42,7 +43,7 @@ func newReleaseRepository(t *testing.T) func(script string) (string, error) {
 	t.Helper()
 	const functions = `
 		change() { echo change >>"$1" && git add . && git commit -qm "${2:-a change}"; }
-		release() { scripts/release.sh "${1:-0.11.0}"; }
+		release() { scripts/release/release.sh "${1:-0.11.0}"; }
 	`
 	scripts, err := filepath.Abs("..")
 	if err != nil {

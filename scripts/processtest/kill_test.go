@@ -7,7 +7,7 @@ import (
 )
 
 // Guarantee 2: kill -9 of a node under load loses no acknowledged write. make test runs this test, so it
-// measures no time. It has a file of its own, because scripts/test.sh kill compiles only the files that it needs.
+// measures no time. It has a file of its own, because scripts/check/test.sh kill compiles only the files that it needs.
 func TestKilledNodeLosesNoWrite(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3, Partitions: 16})

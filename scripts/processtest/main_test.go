@@ -46,7 +46,7 @@ var defaultPartitions = func() int {
 // isNightly reports whether the tests have time for their slow cases.
 func isNightly() bool { return os.Getenv("HOLDFAST_NIGHTLY") != "" }
 
-// nightlyOnly skips a slow test outside make nightly. scripts/test.sh knows the reason: CI allows this skip, and no other.
+// nightlyOnly skips a slow test outside make nightly. scripts/check/test.sh knows the reason: CI allows this skip, and no other.
 func nightlyOnly(t *testing.T) {
 	t.Helper()
 	if !isNightly() {

@@ -84,7 +84,7 @@ func TestRedisPatternsHoldBeforeUpgradeIsFinished(t *testing.T) {
 	nightlyOnly(t) // it compiles the previous release
 	old := filepath.Join(t.TempDir(), "holdfast")
 	build := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c",
-		`cd ../.. && source scripts/releases.sh && build_release "$(list_releases | tail -1)" "$0"`, old)
+		`cd ../.. && source scripts/release/releases.sh && build_release "$(list_releases | tail -1)" "$0"`, old)
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the previous release: %v\n%s", err, out)
 	}

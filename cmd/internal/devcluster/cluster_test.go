@@ -69,7 +69,7 @@ func TestLayoutNeedsFreePorts(t *testing.T) {
 	}
 }
 
-// TestImage in scripts/installtest opens such ports, in a network of its own.
+// TestImage in scripts/release/installtest opens such ports, in a network of its own.
 func TestHostMovesOnlyPortsForClients(t *testing.T) {
 	t.Parallel()
 	for host, want := range map[Host]struct {

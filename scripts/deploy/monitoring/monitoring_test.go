@@ -121,7 +121,7 @@ func TestPromtoolParsesDashboard(t *testing.T) {
 	promtool(t, "check", "rules", path)
 }
 
-// scripts/documents checks that the runbooks have these headings.
+// scripts/check/documents checks that the runbooks have these headings.
 func TestAlertsAreComplete(t *testing.T) {
 	t.Parallel()
 	tests, err := os.ReadFile("alerts_test.yml")

@@ -1,4 +1,4 @@
-// Package load sends requests to HTTP key-value servers and measures them. scripts/measure
+// Package load sends requests to HTTP key-value servers and measures them. scripts/bench/measure
 // runs the package on the machine of the servers, so the load must use little CPU time.
 //
 // The package writes requests itself, and parses responses with net/http. A small request at 64

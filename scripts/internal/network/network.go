@@ -1,7 +1,7 @@
 // Package network runs processes on links that can be cut, in one direction or in both, and
 // delayed. Each process has a network namespace of its own, and this process is the switch
 // between them. The package needs root, iproute2 and /dev/net/tun. It adds one TUN device to
-// the machine's own network, until Close. scripts/chaos, scripts/overload and package machine use it.
+// the machine's own network, until Close. scripts/chaos, scripts/bench/overload and package machine use it.
 package network
 
 import (

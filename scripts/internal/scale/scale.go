@@ -1,5 +1,5 @@
 // Package scale measures what a request costs as nodes are added, and its latency across zones, for make scale.
-// scripts/compare uses it. docs/reference/benchmarks.md explains the method.
+// scripts/bench/compare uses it. docs/reference/benchmarks.md explains the method.
 package scale
 
 import (

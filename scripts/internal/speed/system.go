@@ -1,5 +1,5 @@
 // Package speed compares the speed of builds, workloads and stores, on a machine whose own speed varies.
-// Each result is a ratio with its confidence interval. scripts/measure and scripts/compare use the package.
+// Each result is a ratio with its confidence interval. scripts/bench/measure and scripts/bench/compare use the package.
 // docs/reference/benchmarks.md explains the method.
 package speed
 

@@ -1,6 +1,6 @@
 // Package ycsb measures nodes that have more data than memory, on the rented machines of package machine.
 // It has the data set, the workloads of the Yahoo! Cloud Serving Benchmark, and their table and plot.
-// scripts/measure uses it. docs/reference/benchmarks.md explains the method.
+// scripts/bench/measure uses it. docs/reference/benchmarks.md explains the method.
 package ycsb
 
 import (

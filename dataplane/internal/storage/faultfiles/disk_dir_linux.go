@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// DiskDir is t.TempDir for files that must be able to leave the page cache. scripts/test.sh keeps the usual temporary
+// DiskDir is t.TempDir for files that must be able to leave the page cache. scripts/check/test.sh keeps the usual temporary
 // directories in memory.
 func DiskDir(t testing.TB) string {
 	t.Helper()
