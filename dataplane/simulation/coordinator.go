@@ -27,7 +27,6 @@ type coordinator struct {
 	clock            clock
 	snapshotInterval int                      // the number of entries between two snapshots of the state machine
 	binary           partition.ClusterVersion // the highest cluster version of the installed binary
-	restoreMark      state.RaftPosition       // the last entry, if the directory is marked as restored
 	pid              uint64                   // pid counts the coordinator's processes
 
 	// These fields describe the running process.

@@ -10,30 +10,18 @@ import (
 )
 
 // Coordinators that are restored from a backup have an outdated map. They must freeze it, which stops all changes,
-// until it is recovered from the nodes' reports. They learn of the restore either from a mark that the operator has
-// put on their directories, or from a node with a map that they do not know.
+// until it is recovered from the nodes' reports. They learn of the restore from a node with a map that they do not
+// know.
 
-// How the operator restores the coordinators.
-const (
-	recreateChance = 0.35 // there is no backup, so the cluster is recreated from its ID and settings
-	markChance     = 0.8  // an operator who marks the first directory as restored also marks a further one
-)
-
-// notMarked is the restoreMark of a directory that is not marked as restored.
-var notMarked state.RaftPosition
-
-// isMarkedRestored reports whether the coordinator's directory carries a restore mark that is not committed yet.
-func (c *coordinator) isMarkedRestored() bool { return c.restoreMark.Index != notMarked.Index }
+// recreateChance is the chance that there is no backup, so that the operator recreates the cluster from its ID and
+// settings.
+const recreateChance = 0.35
 
 // coordinatorRestore is the state of coordinators that are restored from an old backup.
 type coordinatorRestore struct {
 	count            uint64  // the number of restores
 	pending          bool    // a backup has been made, and will be restored
 	mapBehind        bool    // the backup was restored, and the map is not recovered yet
-	marked           int     // the number of directories that were marked as restored
-	mustFreeze       bool    // at least one mark takes effect, because no earlier restore supersedes it
-	reported         bool    // the map has been frozen since the restore
-	lastTerm         uint64  // the latest term in the backup
 	undisturbedUntil instant // no other fault is injected before this instant
 }
 
@@ -71,38 +59,33 @@ func (w *world) restoreFromBackup() {
 
 	w.raft.restore.pending = true
 	b := w.raft.backUp()
-	marked := w.chance(0.5)
 	recreate := w.chance(recreateChance)
 	if recreate {
 		b = w.recreatedBackup()
-		marked = false
 	}
 
 	waitUntil := w.now.add(9 * time.Second)
 	var try func()
 	try = func() {
-		// Without marks, only the nodes can reveal the restore, so wait until they are all reachable.
-		reliesOnNodes := !marked && !recreate
-		if reliesOnNodes && !w.isUndisturbed() && w.now < waitUntil {
+		// Only the nodes can reveal a restore from a backup, so wait until they are all reachable.
+		mustWait := !recreate && !w.isUndisturbed()
+		if mustWait && w.now < waitUntil {
 			w.after(50*time.Millisecond, try)
 			return
 		}
 
 		w.raft.restore.pending = false
-		if w.healed || w.hasFailed() {
+		if mustWait || w.healed || w.hasFailed() {
 			return
 		}
 
-		if reliesOnNodes && !w.isUndisturbed() { // the wait was in vain
-			marked = true
-		}
 		w.coverage[faultCoordinatorsRestored]++
 		if recreate {
 			w.coverage[faultCoordinatorsRecreated]++
 		}
-		w.logf("the coordinators are restored from a backup (marked: %v): the log goes back from entry %d to %d",
-			marked, len(w.raft.log), len(b.log))
-		w.raft.startFromBackup(&b, marked)
+		w.logf("the coordinators are restored from a backup: the log goes back from entry %d to %d",
+			len(w.raft.log), len(b.log))
+		w.raft.startFromBackup(&b)
 	}
 	w.after(w.between(300*time.Millisecond, 6*time.Second), try)
 }
@@ -136,10 +119,9 @@ func (w *world) recreatedBackup() backup {
 	return b
 }
 
-// startFromBackup starts all coordinators on a backup, within 250 ms. If the operator has
-// marked the directories, or some of them, the coordinators freeze their map themselves. If
-// not, no other fault is injected meanwhile, and the nodes show that the map is old.
-func (r *raftGroup) startFromBackup(b *backup, marked bool) {
+// startFromBackup starts all coordinators on a backup, within 250 ms. No other fault is injected
+// meanwhile, and the nodes show that the map is old.
+func (r *raftGroup) startFromBackup(b *backup) {
 	m, err := state.Restore(b.machine)
 	if err != nil {
 		r.fail(violation.Internal, "restore the backup of the coordinators: %v", err)
@@ -155,40 +137,22 @@ func (r *raftGroup) startFromBackup(b *backup, marked bool) {
 	newest := r.machine.Map()
 	r.machine = m
 	r.log = b.log
-	switch {
-	case marked:
-		r.coverage[faultRestoredMarked]++
-	case !isMapFrozen(m) && r.chance(0.5):
+	if !isMapFrozen(m) && r.chance(0.5) {
 		r.advanceBeyond(b, newest.Version+uint64(r.pick(3)))
 	}
-	r.restore.mapBehind = marked || m.Map().Stamp() != newest.Stamp()
-	if !marked {
-		r.restore.undisturbedUntil = r.now.add(undisturbedTime)
-	}
-	r.restoreDirectories(b, marked)
+	r.restore.mapBehind = m.Map().Stamp() != newest.Stamp()
+	r.restore.undisturbedUntil = r.now.add(undisturbedTime)
+	r.restoreDirectories(b)
 }
 
 // restoreDirectories gives each stopped coordinator its directory from a backup, and schedules its start.
-func (r *raftGroup) restoreDirectories(b *backup, marked bool) {
-	r.restore.marked = 0
-	r.restore.reported = false
-	r.restore.lastTerm = 0
-	r.restore.mustFreeze = false
+func (r *raftGroup) restoreDirectories(b *backup) {
 	for i, c := range r.coordinators {
 		d := &b.members[i]
-		r.restore.lastTerm = max(r.restore.lastTerm, d.term)
 		c.term = d.term
 		c.log = d.log
 		c.snapshot = d.snapshot
 		c.snapshotIndex = d.snapshotIndex
-		c.restoreMark = notMarked
-		if marked && (i == 0 || r.chance(markChance)) {
-			r.restore.marked++
-			isSuperseded := len(c.log) < lastReportIndex(b.log)
-			r.restore.mustFreeze = r.restore.mustFreeze || !isSuperseded
-			c.restoreMark = state.RaftPosition{Term: c.lastLogTerm(), Index: uint64(len(c.log))}
-			r.after(r.between(0, 300*time.Millisecond), c.reportRestored)
-		}
 		r.after(r.between(10*time.Millisecond, 250*time.Millisecond), func() {
 			if !c.up {
 				c.start()
@@ -197,23 +161,11 @@ func (r *raftGroup) restoreDirectories(b *backup, marked bool) {
 	}
 }
 
-// lastReportIndex returns the index of the last ReportRestore in a log that froze the map; 0 if there is none.
-func lastReportIndex(log []*logEntry) int {
-	var last state.RaftPosition
-	for i, e := range log {
-		c, _ := state.Decode(e.command) // a barrier has no command
-		if report, ok := c.(state.ReportRestore); ok && !last.IsAfter(report.LastEntry) {
-			last = state.RaftPosition{Term: e.term, Index: uint64(i + 1)}
-		}
-	}
-	return int(last.Index)
-}
-
-// undisturbedTime is how long no other fault is injected after a restore without marks. By
+// undisturbedTime is how long no other fault is injected after a restore. By
 // then a leader has heard from every node, or a node has been silent for too long.
 const undisturbedTime = 6 * time.Second
 
-// allowsFaults reports whether a fault may begin now. After an unmarked restore, nothing is promised
+// allowsFaults reports whether a fault may begin now. After a restore, nothing is promised
 // while the nodes with newer maps are silent.
 func (w *world) allowsFaults() bool { return !w.healed && w.now >= w.raft.restore.undisturbedUntil }
 
@@ -232,46 +184,11 @@ func (w *world) isUndisturbed() bool {
 		!slices.ContainsFunc(w.raft.coordinators, (*coordinator).isDiskStalled)
 }
 
-// checkRestoreMarks checks a command that was applied. If all coordinators are marked as
-// restored, they must freeze the map before they apply a new command. Entries that were in
-// the logs of the backup are not new. Coordinators that were never restored must not freeze the map.
-func (r *raftGroup) checkRestoreMarks(a *appliedCommand) {
-	r.restore.reported = r.restore.reported || isMapFrozen(r.machine)
-	isNewChange := a.before != a.after && a.term > r.restore.lastTerm
-	if r.restore.marked == coordinatorCount && !r.restore.reported && isNewChange {
-		r.fail(violation.AdminCommand, "the coordinators are marked as restored, and apply %T before they freeze the map", a.command)
-	}
+// checkFreeze checks, after a command was applied, that coordinators that were never restored have not frozen the map.
+func (r *raftGroup) checkFreeze(a *appliedCommand) {
 	if !a.wasRestored && isMapFrozen(r.machine) {
 		r.fail(violation.AdminCommand, "the coordinators freeze their map after %T, but were never restored", a.command)
 	}
-}
-
-// checkRestoreReported checks at the end that marked coordinators froze their map.
-func (r *raftGroup) checkRestoreReported() {
-	if r.restore.mustFreeze && !r.restore.reported {
-		r.fail(violation.AdminCommand, "%d coordinators are marked as restored, but the map was never frozen", r.restore.marked)
-	}
-}
-
-// reportRestored asks the leader to commit the mark of this coordinator's directory, and retries
-// until the mark is committed.
-func (c *coordinator) reportRestored() {
-	mark := c.restoreMark
-	if !c.isMarkedRestored() {
-		return
-	}
-
-	if c.up {
-		c.forwardToLeader(func(leader *coordinator) {
-			leader.propose(state.ReportRestore{LastEntry: mark}, func(done *state.Result) {
-				if done != nil && c.restoreMark == mark {
-					c.restoreMark = notMarked
-					c.publishMap() // a marked coordinator sends no map
-				}
-			})
-		})
-	}
-	c.w.after(50*time.Millisecond, c.reportRestored)
 }
 
 // advanceBeyond makes the restored coordinators apply commands until their map reaches a

@@ -49,7 +49,6 @@ var counterNames = [counters]string{
 	faultCoordinatorsRestored:   "restores of all coordinators",
 	faultCoordinatorsRecreated:  "restores with empty directories",
 	faultHistoryOvertaken:       "restores whose map overtook the earlier version",
-	faultRestoredMarked:         "restores with marked directories",
 
 	faultMovePrimary:    "unneeded moves of a primary",
 	faultFalseSuspicion: "unneeded removals of a replica",

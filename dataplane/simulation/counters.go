@@ -54,7 +54,6 @@ const (
 	faultCoordinatorsRestored
 	faultCoordinatorsRecreated
 	faultHistoryOvertaken
-	faultRestoredMarked
 
 	// Unneeded changes.
 	faultMovePrimary

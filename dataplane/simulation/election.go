@@ -212,7 +212,7 @@ func (c *coordinator) leadAfterBarrier(term uint64) {
 }
 
 // startLeading begins to lead the coordinators. committed is the result of the leader's barrier, or nil if that must be
-// retried. If an operator has marked the leader's directory as restored, the leader first commits that mark.
+// retried.
 func (c *coordinator) startLeading(term uint64, committed *state.Result) {
 	w := c.w
 	switch {
@@ -224,27 +224,10 @@ func (c *coordinator) startLeading(term uint64, committed *state.Result) {
 	}
 
 	c.detector.BecameLeader(c.now())
-	if c.isMarkedRestored() {
-		c.reportRestore(term)
-		return
-	}
-
 	w.coverage[leadersElected]++
 	w.logf("%s leads", c.name())
 	c.isLeading = true
 	c.runLeader(term)
-}
-
-// reportRestore proposes the mark of a restored directory, clears it once it is committed, and resumes startLeading.
-func (c *coordinator) reportRestore(term uint64) {
-	mark := c.restoreMark
-	c.propose(state.ReportRestore{LastEntry: mark}, func(done *state.Result) {
-		if done != nil && c.restoreMark == mark {
-			c.restoreMark = notMarked
-			c.publishMap() // a marked coordinator sends no map
-		}
-		c.startLeading(term, done)
-	})
 }
 
 // stepDown ends a leader's term. The outcome of all commands without a result is unknown.

@@ -45,7 +45,6 @@ func (w *world) checkFinalState() {
 	w.checkSettingsFollowed()
 	w.checkCorruptRemoved()
 	w.raft.checkCoordinatorsEqual()
-	w.raft.checkRestoreReported()
 	w.checkExpiredRemoved()
 	w.checkWatchersFollow()
 	w.checkHistories()

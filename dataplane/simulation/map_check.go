@@ -19,7 +19,7 @@ func (w *world) checkApplied(a *appliedCommand) {
 
 	w.commandChecker.checkCommand(a.command, a.before, a.after)
 	w.moveChecker.checkCommand(a)
-	w.raft.checkRestoreMarks(a)
+	w.raft.checkFreeze(a)
 	if a.after != a.before {
 		w.checkMapChange(a.command, a.reports, a.before, a.after)
 	}

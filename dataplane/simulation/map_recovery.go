@@ -63,7 +63,7 @@ func (c *coordinator) compareMap(node partition.NodeID, stamp partition.Stamp) {
 // until it has created the cluster and compared the maps of all nodes.
 func (c *coordinator) mayPropose(command state.Command) bool {
 	switch command.(type) {
-	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap:
+	case state.CreateCluster, state.ReportForeignMap, state.RecoverMap:
 		return true
 	}
 

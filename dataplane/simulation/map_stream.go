@@ -33,8 +33,7 @@ func (c *coordinator) sendMap(p *process) {
 		return
 	}
 	if p.currentMap != nil {
-		isRestored := isMapFrozen(c.machine) || c.isMarkedRestored()
-		if isRestored || c.machine.CompareStamp(p.currentMap.Stamp()) != state.KnownStamp {
+		if isMapFrozen(c.machine) || c.machine.CompareStamp(p.currentMap.Stamp()) != state.KnownStamp {
 			return // this map might not be a successor of the node's
 		}
 	}

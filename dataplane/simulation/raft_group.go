@@ -106,7 +106,6 @@ func (r *raftGroup) checkLeader(c *coordinator) {
 // appliedCommand is a committed command, with the state around it that the checks compare.
 type appliedCommand struct {
 	command       state.Command
-	term          uint64
 	result        state.Result
 	before, after *partition.Map
 	upgrade       state.Upgrade          // the state of the upgrade before the command
@@ -118,7 +117,6 @@ type appliedCommand struct {
 func (r *raftGroup) applyCommitted(e *logEntry) *appliedCommand {
 	a := &appliedCommand{
 		command:     r.codec.decodeCommand(e),
-		term:        e.term,
 		before:      r.machine.Map(),
 		upgrade:     r.machine.Upgrade(),
 		reports:     r.machine.FrozenMap().Reports,

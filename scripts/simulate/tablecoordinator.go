@@ -46,8 +46,6 @@ var coordinatorRules = []rule{
 	// holdfast recover map makes a new map from the nodes' reports.
 	{"4 a node deletes a copy that it has reported", violation.LostWrite, []edit{{replicaDir + "adopt.go",
 		"	if r.group.isFrozen() {\n		return // the node", "	if false {\n		return // the node"}}},
-	{"4 coordinators marked as restored keep changing the map", violation.AdminCommand, []edit{{stateDir + "frozen_map.go",
-		"\tt.bookkeeping.Frozen = FrozenMap{}\n\tt.freeze()\n\tt.bookkeeping.Frozen.HighestVersion = highest\n", "\t_ = highest\n"}}},
 
 	// The state machines of all coordinators stay equal.
 	{"4 raft: a snapshot loses the history of the map", violation.Coordinators, []edit{{stateDir + "machine.go",
