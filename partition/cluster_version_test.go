@@ -61,8 +61,8 @@ func TestUnknownClusterVersionNamesItsRelease(t *testing.T) {
 func TestEncodingOfWithdrawnClusterVersionIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, encoding := range []string{"\x00\x99", "\x01\x050.2.0\x99"} {
-		if _, _, err := ReadClusterVersion([]byte(encoding)); !errors.As(err, new(*ClusterVersionError)) || !strings.Contains(err.Error(), "holdfast export") {
-			t.Errorf("%q: got %v, want a ClusterVersionError that names the way out", encoding, err)
+		if _, _, err := ReadClusterVersion([]byte(encoding)); !errors.As(err, new(*ClusterVersionError)) || !strings.Contains(err.Error(), "withdrawn") {
+			t.Errorf("%q: got %v, want a ClusterVersionError for a withdrawn format", encoding, err)
 		}
 	}
 }

@@ -20,7 +20,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // Bucket is a directory or a prefix in S3: see package bucket. Each name includes a directory, as in "objects/a".
@@ -127,9 +126,6 @@ func (r Repository) Open(ctx context.Context, name string) (*Manifest, error) {
 	}
 
 	if err := m.Check(); err != nil {
-		if m.ClusterVersion < partition.FirstClusterVersion {
-			return nil, fmt.Errorf("backup %s: only the old binary can restore it: %w", name, err)
-		}
 		return nil, fmt.Errorf("backup %s: %w", name, err)
 	}
 	return m, nil

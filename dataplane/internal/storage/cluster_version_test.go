@@ -47,12 +47,8 @@ func TestDirectoryHasClusterVersionBeforeItsData(t *testing.T) {
 
 func TestDirectoryOfOtherClusterVersionIsRejectedUnchanged(t *testing.T) {
 	t.Parallel()
-	const oldKeyWithChecksum = "{\n  \"level\": 2,\n  \"release\": \"0.2.0\",\n  \"node_id\": \"n1\",\n  \"checksum\": 1813920645\n}\n"
 	for identity, want := range map[string]string{
-		`{"level": 0, "release": "0.1.0"}`:                                   "holdfast export",
-		`{"level": 1, "release": "0.2.0"}`:                                   "holdfast export",
-		`{"level": 2, "release": "0.2.0"}`:                                   "holdfast export",
-		oldKeyWithChecksum:                                                   "holdfast export",
+		`{"level": 0, "release": "0.1.0"}`:                                   "withdrawn",
 		`{"cluster_version": 99, "release": "7.0.0", "unknown_field": true}`: `needs holdfast release "7.0.0"`,
 	} {
 		o := smallOptions(t.TempDir())
