@@ -38,7 +38,7 @@ var messages = pack.Kinds[Message]{
 	11: AdminRequest{},
 	12: RecoverPartitionRequest{},
 	13: RecoverMapRequest{},
-	14: ReportRestoreRequest{},
+	// Kind 14 is retired, and must not be reused.
 	15: TimedRequest{},
 	16: ForwardedRequest{},
 	17: DiscoveryRequest{},
@@ -71,7 +71,6 @@ func (CopyHints) isMessage()               {}
 func (AdminRequest) isMessage()            {}
 func (RecoverPartitionRequest) isMessage() {}
 func (RecoverMapRequest) isMessage()       {}
-func (ReportRestoreRequest) isMessage()    {}
 func (TimedRequest) isMessage()            {}
 func (ForwardedRequest) isMessage()        {}
 func (DiscoveryRequest) isMessage()        {}

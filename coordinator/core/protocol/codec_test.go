@@ -107,7 +107,6 @@ func sampleMessages() []Message {
 		RecoverPartitionRequest{Partition: 3, Node: "n2", AllowDataLoss: true, Confirmed: true, Epoch: 1 << 40, Operation: "op"},
 		RecoverMapRequest{ReportsRevision: 7, LostNodes: []partition.NodeID{"n1"}, Confirmed: true, Operation: "op"},
 		CoordinatorReport{Coordinator: "c2", CertificateExpires: 1 << 31, Rejections: map[string]string{"n1": "it belongs to another cluster"}},
-		ReportRestoreRequest{Term: 7, Index: 300},
 		TimedRequest{Timeout: -1, Request: []byte{1}},
 		ForwardedRequest{Timeout: time.Minute, Request: []byte{1, 2, 3}, RBACPolicyVersion: 9},
 		DiscoveryRequest{HasGroup: true, Self: self},
@@ -148,10 +147,14 @@ func TestMessageRoundTrip(t *testing.T) {
 	}
 }
 
+func usedKinds() []Message {
+	return slices.DeleteFunc(slices.Clone(messages), func(m Message) bool { return m == nil })
+}
+
 // The tests of this file do not cover a kind of message without a sample.
 func TestSamplesHaveEveryKindOfMessage(t *testing.T) {
 	t.Parallel()
-	for _, kind := range messages[1:] {
+	for _, kind := range usedKinds() {
 		if !slices.ContainsFunc(sampleMessages(), func(v Message) bool { return reflect.TypeOf(v) == reflect.TypeOf(kind) }) {
 			t.Errorf("no sample of %T", kind)
 		}
@@ -170,7 +173,7 @@ func TestFormatIsUnchanged(t *testing.T) {
 
 func TestEveryFieldSurvives(t *testing.T) {
 	t.Parallel()
-	for _, kind := range messages[1:] {
+	for _, kind := range usedKinds() {
 		want := packtest.Filled(kind)
 		if m, ok := want.(ChangeRBACPolicyRequest); ok {
 			m.Change = packtest.Filled(access.SetRole{})

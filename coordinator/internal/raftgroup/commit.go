@@ -90,7 +90,7 @@ func (mb *Member) CanChangeMap() bool {
 // changesMap reports whether a command may change the map of an existing cluster.
 func changesMap(command state.Command) bool {
 	switch command.(type) {
-	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap,
+	case state.CreateCluster, state.ReportForeignMap, state.RecoverMap,
 		state.AdoptRBACPolicy, state.RecordEvents, state.RecordCoordinators:
 		return false
 	}

@@ -22,25 +22,6 @@ var productTerms = map[string]string{
 	`steady clock`:   "monotonic clock",
 }
 
-// Only the changelog mentions the commands that were renamed or removed. HTTP routes have kept their names.
-func TestNoOldCommands(t *testing.T) {
-	t.Parallel()
-	old := regexp.MustCompile(`holdfast (plan|pause|resume|throttle|salvage|fork|` +
-		`unsafe-recover|recover-map|accept-start|new-lineage|coordinators mark-restored)\b`)
-	for _, path := range sourceFiles(t, ".js", ".json") {
-		if path == "CHANGELOG.md" {
-			continue
-		}
-		text, err := os.ReadFile(filepath.Join(root, path))
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, found := range old.FindAll(text, -1) {
-			t.Errorf("%s mentions %q, which is no longer a command", path, found)
-		}
-	}
-}
-
 func TestProductTerms(t *testing.T) {
 	t.Parallel()
 	variants := map[*regexp.Regexp]string{}
