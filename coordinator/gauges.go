@@ -120,7 +120,8 @@ func (c *Coordinator) addMaintenanceGauges() {
 			backup := c.Map().Backups.Continuous
 			return boolValue(backup.HasOpenGap() || c.clock.Now().Sub(time.UnixMilli(backup.GapTo)) < shownFor)
 		})
-	m.Gauge("backup_newest_point_timestamp_seconds", "Newest point of the continuous backup; 0 before the first.",
+	m.Gauge("backup_newest_point_timestamp_seconds",
+		"Newest recovery point of the continuous backup; 0 before the first.",
 		func() float64 { return float64(c.Map().Backups.Continuous.Newest) / millisPerSecond })
 	m.Gauge("backup_window_start_timestamp_seconds", "Start of the continuous backup's window; 0 without a window.",
 		func() float64 { return float64(c.Map().Backups.Continuous.WindowFrom) / millisPerSecond })

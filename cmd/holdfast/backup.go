@@ -266,7 +266,7 @@ func printWindows(t *terminal, windows []backup.Window) {
 		}
 
 		age := max(0, time.Since(w.To)).Round(time.Second)
-		fmt.Fprintf(t.out, "  window  %v  %s, %v; newest point %v ago\n",
+		fmt.Fprintf(t.out, "  window  %v  %s, %v; newest recovery point %v ago\n",
 			w, plural(w.Files, "change file", "change files"), byteSize(w.Bytes), age)
 	}
 }

@@ -82,7 +82,7 @@ func (c *backupRestoreCommand) planNewest(
 ) (string, []backup.ChangeFile, error) {
 	named, err := c.namedOrNewest(ctx, current, func(backup.Summary) bool { return true })
 	if errors.Is(err, restore.ErrSeveralClusters) {
-		return "", nil, fmt.Errorf("%w, and add --at latest for its newest point", err)
+		return "", nil, fmt.Errorf("%w, and add --at latest for its newest recovery point", err)
 	}
 	if err != nil {
 		return "", nil, err
@@ -144,7 +144,7 @@ func (c *backupRestoreCommand) warnOfOmissions(
 	if !omitted.LaterTime.IsZero() {
 		advice := "That data may be partial, follow a gap, or be newer than this restore; see holdfast backup list."
 		if c.Name != "" && !c.At.isLatest {
-			advice = "--at latest selects the newest point."
+			advice = "--at latest selects the newest recovery point."
 		}
 		fmt.Fprintf(t.err, "Warning: this restore ends at %s, but the URL has data of that cluster up to %s. %s\n",
 			pointText(restore.TimeOf(b, files)), pointText(omitted.LaterTime), advice)
@@ -187,8 +187,8 @@ func restoreError(err error) error {
 	case errors.Is(err, backup.ErrOutsideWindow):
 		return usageError(err)
 	case errors.As(err, new(*backup.BrokenChainError)):
-		return fmt.Errorf("%w. Nothing was restored: put back a good copy of the file, or choose a point with --at",
-			err)
+		return fmt.Errorf("%w. Nothing was restored: put back a good copy of the file, "+
+			"or choose a recovery point with --at", err)
 	}
 	return backupError(err)
 }

@@ -16,8 +16,8 @@ import (
 type backupRestoreCommand struct {
 	serverFlags
 	repositoryArgument
-	Name        string      `arg:"" optional:"" help:"Name of a backup, from holdfast backup list. If change files continue it, add --at. Without either, the newest point at the URL is restored."`
-	At          pointInTime `env:"-" placeholder:"TIME" computed:"the named backup, or the newest point" help:"Restore the last point of a continuous backup at or before this time, such as 2026-03-01T14:03:00Z, or latest."`
+	Name        string      `arg:"" optional:"" help:"Name of a backup, from holdfast backup list. If change files continue it, add --at. Without either, the newest recovery point at the URL is restored."`
+	At          pointInTime `env:"-" placeholder:"TIME" computed:"the named backup, or the newest recovery point" help:"Restore the last recovery point of a continuous backup at or before this time, such as 2026-03-01T14:03:00Z, or latest."`
 	Follow      bool        `env:"-" excludes:"at,prefix,partial,abort" help:"Make the cluster a standby: its nodes keep applying the continuous backup until holdfast backup promote."`
 	RBACPolicy  bool        `env:"-" help:"Restore the backup's roles, users, tokens and issuers too, and not only its revocations. Tokens that were revoked after the backup become valid again."`
 	Prefix      *string     `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys with this prefix. The cluster stays online."`
@@ -102,7 +102,7 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 
 	defer job.Close()
 	if c.Name == "" || c.At.isSet() {
-		fmt.Fprintf(t.err, "Restoring the point %s of cluster %s, from backup %s and %s.\n",
+		fmt.Fprintf(t.err, "Restoring the recovery point %s of cluster %s, from backup %s and %s.\n",
 			pointText(restore.TimeOf(manifest.Summary, files)), safeText(manifest.ClusterID),
 			name, plural(len(files), "change file", "change files"))
 	}
@@ -293,8 +293,9 @@ func (c *backupRestoreCommand) printRestored(
 	restored := written.Keys - kept
 	if c.Prefix != nil && restored == 0 && expired == 0 {
 		fmt.Fprintf(t.err, "The backup has nothing to restore under this prefix as of %s. "+
-			"If the keys were deleted before then, choose an earlier point with --at, or name an earlier backup; "+
-			"see holdfast events --kind deletion and holdfast backup list.\n", pointText(point.Time))
+			"If the keys were deleted before then, choose an earlier recovery point with --at, "+
+			"or name an earlier backup; see holdfast events --kind deletion and holdfast backup list.\n",
+			pointText(point.Time))
 	}
 
 	speed := speedText(written.Bytes, began)

@@ -20,7 +20,7 @@ func TestAgesOfBackupsIgnoreWrongClock(t *testing.T) {
 	if got, want := backupsText(s), "last b-1, 1h0m0s ago"; !strings.Contains(got, want) {
 		t.Errorf("got %q, want %q in it", got, want)
 	}
-	if got, want := windowText(s), "newest point 5s ago"; !strings.Contains(got, want) {
+	if got, want := windowText(s), "newest recovery point 5s ago"; !strings.Contains(got, want) {
 		t.Errorf("got %q, want %q in it", got, want)
 	}
 }

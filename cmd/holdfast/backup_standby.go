@@ -84,7 +84,7 @@ type backupPromoteCommand struct {
 	FromTokenFile directory     `env:"-" placeholder:"FILE" computed:"--token-file" help:"Like --token-file, for the old cluster."`
 	Wait          time.Duration `env:"-" placeholder:"DURATION" default:"1m" help:"Give up if the standby makes no progress for this long. You can then retry or cancel."`
 	NoRBACPolicy  bool          `name:"no-rbac-policy" env:"-" help:"Do not copy the old cluster's roles, users, tokens and issuers. Its revocations are still copied if they can be read."`
-	AllowDataLoss bool          `env:"-" excludes:"from,cancel" help:"Serve the point that the standby has, even if it cannot read later ones. Implies --source-lost."`
+	AllowDataLoss bool          `env:"-" excludes:"from,cancel" help:"Serve the recovery point that the standby has, even if it cannot read later ones. Implies --source-lost."`
 	SourceLost    bool          `env:"-" excludes:"from,cancel" help:"Do not wait to see whether the old cluster still stores changes. No other cluster may serve its clients."`
 	Cancel        bool          `env:"-" help:"Cancel an interrupted promotion. With --from, the old cluster serves clients again."`
 	StandbyLost   bool          `env:"-" help:"With --cancel and --from: reopen the old cluster without asking the standby, which must never run again."`
@@ -117,11 +117,11 @@ func (c *backupPromoteCommand) Run(ctx context.Context, t *terminal, cluster *ad
 		Wait:           c.Wait,
 	}
 	promotion.Watching = func(d time.Duration) {
-		fmt.Fprintf(t.err, "The old cluster has stored a point recently. Waiting up to %v to see whether it still "+
-			"runs; --source-lost skips this.\n", d.Round(time.Second))
+		fmt.Fprintf(t.err, "The old cluster has stored a recovery point recently. Waiting up to %v to see "+
+			"whether it still runs; --source-lost skips this.\n", d.Round(time.Second))
 	}
 	promotion.Progress = func(s *partition.Standby) {
-		fmt.Fprintf(t.err, "Waiting for the last point. Standby: %s\n",
+		fmt.Fprintf(t.err, "Waiting for the last recovery point. Standby: %s\n",
 			safeText(status.StandbyOf(s, time.Now()).String()))
 	}
 
@@ -192,7 +192,7 @@ func (c *backupPromoteCommand) promote(ctx context.Context, t *terminal, promoti
 	var text string
 	switch {
 	case errors.Is(err, restore.ErrComplete):
-		text = "The standby was already promoted, at the point " + pointText(at) + "."
+		text = "The standby was already promoted, at the recovery point " + pointText(at) + "."
 	case err != nil:
 		return restoreError(err)
 	case promotion.Source != nil:

@@ -97,7 +97,7 @@ func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name stri
 	if m.Chain != "" {
 		window, err := r.VerifyChanges(ctx, m)
 		result.Window = &window
-		text += fmt.Sprintf("\nWith %s of %v, it can be restored to any point from %v.",
+		text += fmt.Sprintf("\nWith %s of %v, it can be restored to any recovery point from %v.",
 			plural(window.Files, "intact change file", "intact change files"), byteSize(window.Bytes), window)
 		if err != nil {
 			window.Damage = err.Error()

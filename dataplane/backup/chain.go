@@ -400,7 +400,8 @@ func BrokenAfter(lastGood Cursor, err error) error {
 
 // Error implements error.
 func (e *BrokenChainError) Error() string {
-	return fmt.Sprintf("%v; the last good point is %s", e.cause, e.LastGood.Time.UTC().Format(TimeLayout))
+	return fmt.Sprintf("%v; the last good recovery point is %s",
+		e.cause, e.LastGood.Time.UTC().Format(TimeLayout))
 }
 
 // Unwrap returns the damage.

@@ -229,7 +229,7 @@ func (r Repository) withWindows(ctx context.Context, bases []Summary, at time.Ti
 		return fmt.Errorf("%w. The cluster was then closed for a switch to cluster %s, which has the later writes",
 			cause, partition.StandbyOfFence(newest.Fence))
 	}
-	return fmt.Errorf("%w. While the cluster runs, it stores a point at least every %v, so retry after %s",
+	return fmt.Errorf("%w. While the cluster runs, it stores a recovery point at least every %v, so retry after %s",
 		cause, partition.LongestPointInterval(newest.Interval),
 		at.Add(partition.LongestSilence(newest.Interval)).UTC().Format(time.RFC3339))
 }

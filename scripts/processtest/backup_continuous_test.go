@@ -48,12 +48,12 @@ func TestContinuousBackupResumesByItself(t *testing.T) {
 	runBackup(t, nil, 0, "", "init", dir)
 	runBackup(t, c.Nodes, 0, "with changes every 1s", "schedule", "set", dir, "--every=8760h", "--changes-every=1s", keyFlag)
 	awaitNewPoint(1)
-	waitForExitCode(t, c.Nodes, 0, []string{"Restorable", "newest point"}, "status")
+	waitForExitCode(t, c.Nodes, 0, []string{"Restorable", "newest recovery point"}, "status")
 
 	// A new lineage cannot continue the chain.
 	mustRun(t, c.Nodes, "recover", "lineage")
 	awaitNewPoint(2)
-	waitForExitCode(t, c.Nodes, 0, []string{"No point between"}, "status")
+	waitForExitCode(t, c.Nodes, 0, []string{"No recovery point between"}, "status")
 
 	fillForBackup(t, c, backupKeys)
 	killAll(t, c.Nodes[0]) // the first node has the assignment
@@ -70,5 +70,5 @@ func TestContinuousBackupResumesByItself(t *testing.T) {
 	runBackup(t, nil, 0, "intact change files", "verify", dir, "--restore", keyFlag)
 	newest, err := r.NewestChangeFile(t.Context(), window.Chain)
 	must(t, err, os.Truncate(filepath.Join(dir, newest.Path()), newest.Size-1))
-	runBackup(t, nil, 1, "the last good point is", "verify", dir, keyFlag)
+	runBackup(t, nil, 1, "the last good recovery point is", "verify", dir, keyFlag)
 }

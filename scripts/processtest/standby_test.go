@@ -156,7 +156,7 @@ func TestPointInTimeUndoesADeletion(t *testing.T) {
 
 	runBackup(t, old.Nodes, 2, "choose a time from", "restore", old.dir, "--at", "2020-01-01T00:00:00Z")
 	runBackup(t, old.Nodes, 0, "Restored 0", "restore", old.dir, "--prefix", "users/", "--missing")
-	runBackup(t, old.Nodes, 0, "an earlier point with --at", "restore", old.dir, "--prefix", "users/", "--missing")
+	runBackup(t, old.Nodes, 0, "an earlier recovery point with --at", "restore", old.dir, "--prefix", "users/", "--missing")
 	_, listed := holdfast(t, nil, "backup", "list", old.dir)
 	base := strings.Fields(strings.Split(listed, "\n")[1]) // the name, the time and the cluster
 	runBackup(t, old.Nodes, 0, "of cluster "+base[2], "restore", old.dir, "--at", base[1], "--prefix", "users/")
@@ -174,7 +174,7 @@ func TestPointInTimeUndoesADeletion(t *testing.T) {
 		}
 	}
 	fresh := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 16})
-	runBackup(t, fresh.Nodes, 1, "the last good point is "+first.Format(backup.TimeLayout), "restore", old.dir)
+	runBackup(t, fresh.Nodes, 1, "the last good recovery point is "+first.Format(backup.TimeLayout), "restore", old.dir)
 	runBackup(t, fresh.Nodes, 0, "verified", "restore", old.dir, "--at", first.Format(backup.TimeLayout))
 	wantStored(t, fresh, "users/a", "first")
 	checkFilled(t, fresh, "data/", backupKeys)
@@ -307,7 +307,7 @@ func TestRollingRestartMakesNoGap(t *testing.T) {
 	c.Cluster = start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4, NodeFlags: []string{"--memtable-size", "128KiB"}})
 	runBackup(t, nil, 0, "", "init", c.dir)
 	runBackup(t, c.Nodes, 0, "", "schedule", "set", c.dir, "--every", "8760h", "--changes-every", "1h")
-	waitForExitCode(t, c.Nodes, 0, []string{"newest point"}, "status")
+	waitForExitCode(t, c.Nodes, 0, []string{"newest recovery point"}, "status")
 
 	// The nodes flush these values, so a restart no longer finds their entries in the WAL.
 	for _, key := range keys("k", 64) {

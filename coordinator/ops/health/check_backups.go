@@ -81,10 +81,10 @@ func checkChangeFiles(v *view) findings {
 		Detail:   "It has stored no change file yet.",
 		ToDo: fmt.Sprintf("Check that all partitions accept writes. "+
 			"Then check the log of node %s, its CPU, and its bandwidth to the backup URL.", c.Node),
-		Risk: "If the cluster is lost, so are the writes since the newest point.",
+		Risk: "If the cluster is lost, so are the writes since the newest recovery point.",
 	}
 	if !c.NewestPoint.IsZero() {
-		f.Detail = fmt.Sprintf("Its newest point is from %s.", v.clusterAgo(c.NewestPoint))
+		f.Detail = fmt.Sprintf("Its newest recovery point is from %s.", v.clusterAgo(c.NewestPoint))
 	}
 	if attempt.Failure != "" {
 		f.Detail += sentence(fmt.Sprintf(" Node %s reports: %s", attempt.FailedNode, attempt.Failure))
@@ -116,12 +116,13 @@ func checkGap(v *view) findings {
 	switch {
 	case v.Map.Backups.Continuous.HasOpenGap():
 		f.Severity = status.Warning
-		f.Detail = fmt.Sprintf("No point after %s can be restored.", from)
+		f.Detail = fmt.Sprintf("No recovery point after %s can be restored.", from)
 		f.Wait = "The cluster makes a base backup, which begins a new window."
 		f.Risk = "If the cluster is lost before then, so are the writes since the gap began."
 	case v.clusterTime().Sub(c.GapTo) < closedGapShownFor:
 		f.Severity = status.Info
-		f.Detail = fmt.Sprintf("No point between %s and %s can be restored.", from, c.GapTo.Format(time.RFC3339))
+		f.Detail = fmt.Sprintf("No recovery point between %s and %s can be restored.",
+			from, c.GapTo.Format(time.RFC3339))
 		f.Wait = "The backup has resumed, and this note ends a day after the gap."
 	default:
 		return nil
@@ -158,7 +159,7 @@ func checkStandby(v *view) findings {
 		f.Title = "The promotion of this standby is not finished."
 		f.Runbook = "A switch was interrupted"
 		f.ToDo = "Nothing, while `holdfast backup promote` runs. If it has exited, rerun it, or add `--cancel`."
-		f.Risk = "The standby stops following at the last point, and the old cluster may be closed."
+		f.Risk = "The standby stops following at the last recovery point, and the old cluster may be closed."
 	case s.Failure != "":
 		f.Code = "standby-failed"
 		f.Title = "The standby cannot apply the backup."
@@ -180,9 +181,10 @@ func checkStandby(v *view) findings {
 	case v.Standby.IsBehind:
 		f.Code = "standby-behind"
 		f.Title = "The standby is behind."
-		f.ToDo = "It has found no newer point. Run `holdfast status` in the old cluster, and check the clocks."
+		f.ToDo = "It has found no newer recovery point. Run `holdfast status` in the old cluster, " +
+			"and check the clocks."
 		if s.Progress.Newest > s.Progress.Point.Time {
-			f.ToDo = "It is applying newer points. If the lag keeps growing, give the standby faster nodes."
+			f.ToDo = "It is applying newer recovery points. If the lag keeps growing, give the standby faster nodes."
 		}
 	default:
 		f.Code = "standby"

@@ -258,7 +258,7 @@ func checkUnplacedPartitions(v *view) findings {
 		}),
 		ToDo: "Add a node, enlarge a disk, or delete keys. " +
 			"If nodes have zones, add the space in the zone that lacks it. " +
-			"`holdfast moves plan` names the nodes without space.",
+			"`holdfast moves plan` lists the nodes without space.",
 		Wait: "The copy begins as soon as it fits above a node's `--disk-headroom`.",
 		Risk: "Repairs and drains cannot finish. When disks are full, writes get status 507.",
 	}}

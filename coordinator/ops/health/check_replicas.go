@@ -22,7 +22,7 @@ func checkOtherPartitions(v *view, l *ledger) findings {
 		Severity: status.Warning,
 		Title:    "Replicas are catching up.",
 		Runbook:  "A replica does not catch up",
-		ToDo: "If this persists, check the network between the nodes. `holdfast partitions` names the learners, " +
+		ToDo: "If this persists, check the network between the nodes. `holdfast partitions` lists the learners, " +
 			"and `holdfast moves throttle RATE` lets them copy faster.",
 		Wait: "Each replica is in sync as soon as it has all writes.",
 	}
@@ -157,7 +157,7 @@ func checkPreservedReplicas(v *view) findings {
 		Runbook:  "A node returns with writes that a partition lacks",
 		Title:    nodesAre(nodes) + " back with writes that the cluster lacks. They may never have been acknowledged.",
 		Detail: plural(count, "replica is", "replicas are") +
-			" preserved in the quarantine. `holdfast quarantine list` names the partitions.",
+			" preserved in the quarantine. `holdfast quarantine list` lists the partitions.",
 		ToDo: fmt.Sprintf("Read the copies with `holdfast recover salvage`, and write again what you need. "+
 			"Then run `holdfast quarantine empty` on %s.", list(nodes)),
 		Wait: "The copies keep their disk space.",

@@ -571,7 +571,7 @@ var findingCases = map[string]struct {
 	"changes behind":        {func(s *scene) { s.storedChanges(5 * time.Minute) }, "warning backup-behind", []string{"from 5 min ago"}},
 	"changes fail":          {func(s *scene) { s.storedChanges(0).Failure = "denied" }, "warning backup-behind", []string{"denied", "/mnt"}},
 	"open gap":              {func(s *scene) { s.storedChanges(0).GapFrom = 1000 }, "warning backup-gap", []string{"after 1970-01-01T00:00:01Z"}},
-	"closed gap":            {func(s *scene) { s.storedChanges(0).GapTo = s.now.UnixMilli() }, "info backup-gap", []string{"No point between"}},
+	"closed gap":            {func(s *scene) { s.storedChanges(0).GapTo = s.now.UnixMilli() }, "info backup-gap", []string{"No recovery point between"}},
 	"too few nodes": {func(s *scene) { s.m.Settings.ReplicationFactor = 5 },
 		"warning under-replicated", []string{"4 active nodes for 5 replicas",
 			"4 partitions have fewer than 5 replicas in sync. ", "Add a node"}},
@@ -635,7 +635,7 @@ var findingCases = map[string]struct {
 	"many connections":             {func(s *scene) { s.stats(2).Connections = 90 }, "info too-many-connections", []string{"90 of 100"}},
 
 	"standby":              {func(s *scene) { s.follows(time.Minute) }, "info standby", nil},
-	"standby behind":       {func(s *scene) { s.follows(61 * time.Second) }, "warning standby-behind", []string{"no newer point"}},
+	"standby behind":       {func(s *scene) { s.follows(61 * time.Second) }, "warning standby-behind", []string{"no newer recovery point"}},
 	"standby, fast source": {func(s *scene) { s.follows(-time.Hour).ReachedAt = 1 }, "warning standby-behind", nil},
 	"standby fails":        {func(s *scene) { s.follows(0).Failure = "no mount" }, "warning standby-failed", []string{"no mount"}},
 	"standby loads":        {func(s *scene) { s.follows(0).Progress.Point.Chain = "" }, "warning standby-loading", nil},

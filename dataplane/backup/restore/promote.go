@@ -94,11 +94,11 @@ func (p *Promotion) Run(ctx context.Context) (time.Time, error) {
 		return at, fmt.Errorf("%w. The old cluster may be closed: "+
 			"retry the command to finish the switch, or add --cancel to reopen the old cluster", err)
 	case p.AllowsDataLoss:
-		return at, fmt.Errorf("%w. The standby can open only while its keys are those of one point. "+
+		return at, fmt.Errorf("%w. The standby can open only while its keys are those of one recovery point. "+
 			"The nodes keep working, so you can retry. Or replace --allow-data-loss by --cancel to keep following", err)
 	default:
 		return at, fmt.Errorf("%w. The nodes keep working, for example on a newer base backup, so you can retry. "+
-			"Or add --allow-data-loss to give up all later points, or --cancel to keep following", err)
+			"Or add --allow-data-loss to give up all later recovery points, or --cancel to keep following", err)
 	}
 }
 
@@ -154,7 +154,7 @@ func (p *Promotion) checkSwitch(ctx context.Context, standby, source *mapjson.Cl
 	case source.Closure.IsClosed:
 		return nil
 	case state.Promotion.IsRunning && state.Progress.Fence == switchOf(standby).String():
-		return errors.New("the old cluster may have been reopened since the standby received its last point; " +
+		return errors.New("the old cluster may have been reopened since the standby received its last recovery point; " +
 			"add --cancel, and then begin the switch again")
 	case !source.Settings.Backup.IsContinuous():
 		return errors.New("the old cluster has no continuous backup; see holdfast backup schedule")
@@ -228,7 +228,7 @@ func (p *Promotion) checkSourceStopped(ctx context.Context, ready *mapjson.Clust
 	if other := partition.StandbyOfFence(seen.Fence); other != "" && other != ready.ID {
 		return nil, refuse("the old cluster was closed for a switch to cluster %s, which may be serving, and has the "+
 			"writes after %s. If that cluster is lost too, restore its backup, or add --source-lost to serve the "+
-			"earlier point", other, seen.Point.UTC().Format(backup.TimeLayout))
+			"earlier recovery point", other, seen.Point.UTC().Format(backup.TimeLayout))
 	}
 
 	left := silenceLeft(ready)
@@ -242,8 +242,8 @@ func (p *Promotion) checkSourceStopped(ctx context.Context, ready *mapjson.Clust
 		p.Watching(left)
 	}
 
-	const isRunning = "the old cluster is running, because it has just stored another point, and both clusters would " +
-		"accept writes. Add --from to close it first, or stop it and retry"
+	const isRunning = "the old cluster is running, because it has just stored another recovery point, " +
+		"and both clusters would accept writes. Add --from to close it first, or stop it and retry"
 	hasNewPoint := func(c *mapjson.Cluster) bool {
 		now := &c.Standby.Progress
 		return c.Standby.Revision > ready.Standby.Revision && (now.Point != seen.Point || now.Newest != seen.Newest)
@@ -321,10 +321,11 @@ func hasAdvanced(old, next *partition.StandbyProgress) bool {
 
 func stalledError(s *partition.Standby, waited time.Duration) error {
 	if s.Failure != "" {
-		return fmt.Errorf("the standby cannot apply the last point, as node %s reports: %s", s.FailedNode, s.Failure)
+		return fmt.Errorf("the standby cannot apply the last recovery point, as node %s reports: %s",
+			s.FailedNode, s.Failure)
 	}
-	return fmt.Errorf("the standby has not received the last point for %v; see holdfast status in both clusters",
-		waited)
+	return fmt.Errorf("the standby has not received the last recovery point for %v; "+
+		"see holdfast status in both clusters", waited)
 }
 
 // Cancel ends the promotion, so that the standby keeps following. With a Source, it then reopens that cluster, and

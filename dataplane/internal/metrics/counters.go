@@ -98,7 +98,7 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 		ColdQueueLength: r.Gauge("cold_queue_length",
 			"Requests that need the disk, and wait because --max-cold-reads others read from it."),
 		ColdQueueSeconds: r.Histogram("cold_queue_seconds",
-			"Time for which a request that needs the disk waited for its turn.",
+			"Time for which a request that needs the disk waited in the queue.",
 			prometheus.ExponentialBuckets(0.001, 4, 8)),
 		snapshots: r.CounterVec("snapshots_total",
 			"Snapshots of partitions, by direction (in, out) and outcome.", "direction", "outcome"),

@@ -119,7 +119,7 @@ groups:
         annotations:
           summary: The continuous backup of {{ $labels.job }} is behind.
           description: >-
-            {{ if lt $value 1e9 }}Its window ended {{ $value | humanizeDuration }} ago.{{ else }}It has no point yet.{{ end }}
+            {{ if lt $value 1e9 }}Its window ended {{ $value | humanizeDuration }} ago.{{ else }}It has no recovery point yet.{{ end }}
             {{ with printf "max(holdfast_coordinator_backup_window_start_timestamp_seconds{job='%s'}) > 0" $labels.job | query }}
             It began at {{ . | first | value | humanizeTimestamp }}.{{ end }}
             If the cluster is lost, so are the later writes. holdfast status shows the window and the reason.
@@ -131,7 +131,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The continuous backup of {{ $labels.job }} has a gap.
-          description: No point can be restored from the start of the gap to the next base backup. holdfast status shows the times.
+          description: No recovery point can be restored from the start of the gap to the next base backup. holdfast status shows the times.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#the-continuous-backup-has-a-gap
 
       - alert: HoldfastStandbyBehind

@@ -263,7 +263,7 @@ func testBackups(t *testing.T, k kubernetes, c *serviceClient) {
 	// With backups.changesEvery, change files follow the base backup.
 	_, err := c.writeKeys("continuous")
 	check(t, err)
-	k.awaitStatus(t, `Restorable .* newest point`)
+	k.awaitStatus(t, `Restorable .* newest recovery point`)
 	k.await(t, outside+" --encryption-key-file backup.key | grep -cE '[1-9][0-9]* intact change file'", "1")
 }
 

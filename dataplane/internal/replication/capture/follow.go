@@ -22,7 +22,7 @@ const (
 )
 
 // ErrGap means that no replica has the entries that continue a partition.
-var ErrGap = errors.New("the cluster cannot continue the last point")
+var ErrGap = errors.New("the cluster cannot continue the last recovery point")
 
 // Follower receives the results of Follow, which calls one method at a time and stops after an error.
 type Follower interface {

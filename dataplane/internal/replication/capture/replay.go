@@ -58,7 +58,7 @@ func (r Replay) Advance(id partition.ID, piece []byte) ([]byte, error) {
 // Verify checks that every partition has reached its point.
 func (r Replay) Verify(points []Point) error {
 	if len(r) != len(points) {
-		return fmt.Errorf("the point has %d partitions, want %d", len(points), len(r))
+		return fmt.Errorf("the recovery point has %d partitions, want %d", len(points), len(r))
 	}
 	for id, want := range points {
 		if err := verifyPoint(r[id], want); err != nil {

@@ -333,7 +333,7 @@ func (r *run) hold() {
 
 	r.pointTime, r.isTimeConfirmed = r.now()
 	if took := time.Since(began); r.Now != nil && took > maxTimeError {
-		r.failHold(fmt.Errorf("the attempt took %v, so the time of its point is uncertain", took))
+		r.failHold(fmt.Errorf("the attempt took %v, so the time of its recovery point is uncertain", took))
 		return
 	}
 
