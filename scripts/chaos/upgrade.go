@@ -123,15 +123,13 @@ func (u *upgrade) findBinaries(ctx context.Context, o *cluster.Options, b *bug) 
 
 func (p *binary) readClusterVersion(ctx context.Context) error {
 	var version struct {
-		ClusterVersion json.Number `json:"highest_cluster_version"` // also accepts the string that 0.6.0 prints
+		ClusterVersion partition.ClusterVersion `json:"highest_cluster_version"`
 	}
 	out, err := exec.CommandContext(ctx, p.path, "version", "--json").Output()
 	if err == nil {
 		err = json.Unmarshal(out, &version)
 	}
-	if err == nil {
-		err = json.Unmarshal([]byte(version.ClusterVersion), &p.clusterVersion)
-	}
+	p.clusterVersion = version.ClusterVersion
 	if err != nil || p.clusterVersion < partition.OldestSupportedClusterVersion {
 		return errors.Join(fmt.Errorf("%s does not know cluster version %d: want a later binary", p.path,
 			partition.OldestSupportedClusterVersion), err)

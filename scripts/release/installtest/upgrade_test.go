@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	previousRelease        = "0.6.0"
+	previousRelease        = "0.7.0"
 	previousImage          = "holdfast:" + previousRelease
 	previousClusterVersion = "4"
-	currentClusterVersion  = "4"
+	currentClusterVersion  = "5"
 )
 
 // checkOutRelease returns a directory with the sources of a release. It searches the log, as a clone may lack tags.
