@@ -39,7 +39,7 @@ type faultsCommand struct {
 	Small      bool          `help:"Give the nodes small memtables and WALs: they flush all the time, and a replica that returns gets a snapshot."`
 	Wipes      bool          `default:"true" negatable:"" help:"Wipe the disk of a node now and then."`
 	Grey       bool          `help:"Also inject slow, stalled, full and failing disks, and processes that stutter. Needs root and /dev/fuse."`
-	Rented     bool          `help:"Run each node on a model of a rented machine, with a slow disk and more data than memory. Needs root, FUSE, loop devices and a memory cgroup."`
+	Rented     bool          `help:"Run each node on a simulated cloud VM, with a slow disk and more data than memory. Needs root, FUSE, loop devices and a memory cgroup."`
 	Only       []string      `sep:"none" placeholder:"KIND" help:"Inject only this kind of fault, such as \"stalled disk\". Repeat the flag for several kinds: each gets a cluster of its own. \"long\" names all long kinds, which are injected once, whatever the duration."`
 	Longest    time.Duration `help:"Fail if a key took no write for longer than this because of a single fault. Some faults have a higher limit. 0: no limit."`
 	Secure     bool          `help:"All processes and clients use certificates."`

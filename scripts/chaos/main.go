@@ -21,7 +21,7 @@ func main() {
 		Damage     damageCommand     `cmd:"" help:"Damage the files of one machine, restart the processes in a random order, and check that no acknowledged write is lost."`
 		Examples   examplesCommand   `cmd:"" help:"Inject faults into the example applications of the cluster library, and check what they promise."`
 		Upgrade    upgradeCommand    `cmd:"" help:"Replace the binaries of a cluster one after another, roll back, and upgrade permanently, under the load and checks of the command faults."`
-		Continuous continuousCommand `cmd:"" help:"Inject faults into a cluster, its continuous backup and its standby, and check restored points and the promotion."`
+		Continuous continuousCommand `cmd:"" help:"Inject faults into a cluster, its continuous backup and its standby, and check recovery points and the promotion."`
 		Observe    observeCommand    `cmd:"" help:"Check a cluster that you have started, while you inject the faults. It is safe beside real data."`
 		Check      checkCommand      `cmd:"" help:"Check the history of an earlier run again."`
 	}{})
@@ -30,7 +30,7 @@ func main() {
 // commonFlags are the flags of all commands that run clusters.
 type commonFlags struct {
 	Seed         uint64        `help:"Seed of faults and requests. Two runs with the same seed still differ in their timing. Default: random."`
-	Sabotage     string        `placeholder:"BUG" help:"Plant a bug, and fail unless the checks notice it. \"all\" plants each bug of this command in turn."`
+	Sabotage     string        `placeholder:"BUG" help:"Apply a mutation, and fail unless the checks notice it. \"all\" applies each mutation of this command in turn."`
 	Race         bool          `help:"Build the binaries with the race detector. Needs a C compiler."`
 	Binary       string        `help:"The holdfast binary. Default: bin/holdfast."`
 	Dir          string        `help:"Directory for data, logs and history. Default: a temporary directory."`

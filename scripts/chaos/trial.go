@@ -42,9 +42,9 @@ func (t *trial) evaluate(ctx context.Context, err error) error {
 		return err
 	}
 	if ctx.Err() != nil || !errors.Is(err, errViolation) {
-		return errors.Join(errors.New("the planted bug was NOT NOTICED"), err)
+		return errors.Join(errors.New("the mutation was NOT NOTICED"), err)
 	}
-	fmt.Printf("the planted bug %q was noticed: %.400s\n", t.name, err)
+	fmt.Printf("the mutation %q was noticed: %.400s\n", t.name, err)
 	return nil
 }
 

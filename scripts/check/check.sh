@@ -4,7 +4,7 @@
 #   scripts/check/check.sh test         quick; needs Go, git and make
 #   scripts/check/check.sh ci           before a change lands; skips what this machine cannot run, unless CI is set
 #   scripts/check/check.sh nightly      the tests of ci for longer, and more faults; skips nothing
-#   scripts/check/check.sh prerelease   many nodes, a crowd, arm64, installation, Kubernetes, and other people's Redis software; skips nothing
+#   scripts/check/check.sh prerelease   many nodes and watchers, arm64, installation, Kubernetes, and other people's Redis software; skips nothing
 #   scripts/check/check.sh list CHECK   the names of a check's stages
 #
 # scripts/check/stages.sh describes how stages run. FULL=1 makes test run all cases of the long tests, as ci does.
@@ -237,7 +237,7 @@ process_variant() {
 # The searches here end after a number of cases or an amount of CPU time, so a low priority does not weaken them.
 nightly_background() {
   local -x GOGC=400
-  stage random-walk make walk MINUTES=5
+  stage random-walk make random-walk MINUTES=5
   stage planted-bugs scripts/check/test.sh planted -race
   stage scenarios scripts/check/test.sh scenarios
   stage rules go run ./scripts/simulate -rules -sample 30
@@ -263,8 +263,8 @@ nightly() {
   stage golden-files go run ./scripts/golden check
   stage chaos chaos -duration 3m
   stage backups chaos -backups 200 -partitions 64 -large 0 -duration 2m
-  stage continuous make continuous CONTINUOUS="-gap -network namespaces -duration 2m -endings $ending"
-  stage continuous-s3 make continuous S3=1 CONTINUOUS="-encrypted -duration 2m -endings $other_ending"
+  stage continuous make chaos-backup CONTINUOUS="-gap -network namespaces -duration 2m -endings $ending"
+  stage continuous-s3 make chaos-backup S3=1 CONTINUOUS="-encrypted -duration 2m -endings $other_ending"
   stage long-faults chaos -only long -clients 8 -lists 2 -watches 2
   stage upgrade make upgrade UPGRADE=-small
   stage upgrade-faults make upgrade UPGRADE="-small -faults -rounds 2"
@@ -294,7 +294,7 @@ upgrade_previous() {
     build_release "$release" "$server" ./coordinator/cluster/example/bbolt &&
     make upgrade OLD="$old" UPGRADE="-small -backups 1" &&
     make upgrade OLD="$old" UPGRADE="-small -types" &&
-    make examples EXAMPLES="-only bbolt -duration 10s -old '$old' -old-server '$server'"
+    make chaos-library EXAMPLES="-only bbolt -duration 10s -old '$old' -old-server '$server'"
 }
 
 prerelease() {

@@ -15,7 +15,7 @@ import (
 )
 
 // ErrUnsupported means that this host lacks something that the model needs.
-var ErrUnsupported = errors.New("this host cannot model a rented machine")
+var ErrUnsupported = errors.New("this host cannot simulate a cloud VM")
 
 // Spec has the limits of a machine.
 type Spec struct {
