@@ -159,7 +159,11 @@ func (b *fileBuilder) seal(meta Meta) error {
 		db := b.file.db
 		db.NoSync = false
 		db.NoGrowSync = false
-		return b.commit()
+		if err := b.commit(); err != nil {
+			return err
+		}
+		b.file.rememberRoots()
+		return nil
 	})
 }
 

@@ -41,7 +41,8 @@ type File struct {
 	filters   atomic.Pointer[runFilters] // Bloom filters of idempotency IDs, possibly stale: see currentFilters
 	filtersMu sync.Mutex                 // filtersMu keeps concurrent requests from building the same filters
 
-	free         atomic.Pointer[freePages] // the set that a transaction has built last, or nil
+	free         atomic.Pointer[freePages]  // the set that a transaction has built last, or nil
+	roots        atomic.Pointer[knownRoots] // nil until the first commit of a new file
 	flushedBytes atomic.Int64
 
 	// Write reports its changes to a running scrub and a running compaction. Each pointer is nil
@@ -121,7 +122,8 @@ func Open(path string, mapSize int64) (f *File, err error) {
 	return f, nil
 }
 
-// loadMeta verifies that a file of fileSize bytes has all of its pages and required buckets, and reads its meta record.
+// loadMeta verifies that a file of fileSize bytes has all of its pages, required buckets and real roots, and reads its
+// meta record.
 func (f *File) loadMeta(fileSize int64) error {
 	return f.view(ForMaintenance, func(tx *mappedTx) error {
 		if size := tx.bolt.Size(); size > fileSize {
@@ -138,7 +140,8 @@ func (f *File) loadMeta(fileSize int64) error {
 			return err
 		}
 		f.meta.Store(&m)
-		return nil
+		f.roots.Store(tx.readRoots())
+		return tx.verifyRoots(&m.sums)
 	})
 }
 

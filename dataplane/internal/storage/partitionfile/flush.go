@@ -375,6 +375,7 @@ func (f *File) publishCommit(tx *mappedTx, txID int, meta Meta) {
 	f.meta.Store(&meta)
 	f.committedTx.Store(int64(txID))
 	f.metaPagesValid.Store(true) // one meta page was valid before, and the commit has written the other
+	f.rememberRoots()
 }
 
 // putEntry applies a Put or a Delete to the data bucket. old is the key's current stored value, or nil.

@@ -23,9 +23,10 @@ type mappedTx struct {
 	now    period // the coarse time by which checks of the page cache expire; cursors update it at each leaf
 	waits  int    // how often the transaction has waited for the disk
 
-	committedID int        // the ID of the commit whose state the transaction reads
-	freelistID  uint64     // page ID of that commit's freelist
-	free        *freePages // nil until the first cursor
+	committedID int         // the ID of the commit whose state the transaction reads
+	freelistID  uint64      // page ID of that commit's freelist
+	free        *freePages  // nil until the first cursor
+	roots       *knownRoots // the newest known roots when the transaction began, or nil
 }
 
 // readFailure is the value with which a mappedTx panics. recoverFault turns it back into an error.
@@ -61,6 +62,7 @@ func (f *File) mapTx(tx *bbolt.Tx, reader Reader) *mappedTx {
 		now:         currentPeriod(),
 		committedID: committedID,
 		freelistID:  freelistOf(data[metaID*f.pageSize:]),
+		roots:       f.roots.Load(),
 	}
 }
 
@@ -124,6 +126,7 @@ func (t *mappedTx) cursor(bucket []byte) *cursor {
 
 	root, err := decodeBucket(bucket, value)
 	must(err)
+	must(t.checkRoot(bucket, root))
 	*c = cursor{tx: t, root: root, path: c.path}
 	return c
 }

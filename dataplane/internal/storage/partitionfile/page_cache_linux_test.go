@@ -3,6 +3,7 @@ package partitionfile
 import (
 	"errors"
 	"fmt"
+	"math/bits"
 	"slices"
 	"testing"
 	"time"
@@ -168,7 +169,7 @@ func TestChecksOfFormerMapAreNotTrusted(t *testing.T) {
 	}
 }
 
-// The time of a start must not grow with the data.
+// A start must not read the data. A file of twice the size costs only one more page, in the search for the real root.
 func TestOpenReadsFewPages(t *testing.T) {
 	t.Parallel()
 	entries := puts(1, 3000, 10)
@@ -191,7 +192,8 @@ func TestOpenReadsFewPages(t *testing.T) {
 			cached++
 		}
 	}
-	if cached*systemPageSize > 10*pageSize {
-		t.Errorf("Open has read %d pages, want at most 10", cached*systemPageSize/pageSize)
+	want := 10 + bits.Len(uint(int(opened.cache.pages.Load())*systemPageSize/pageSize))
+	if cached*systemPageSize > want*pageSize {
+		t.Errorf("Open has read %d pages, want at most %d", cached*systemPageSize/pageSize, want)
 	}
 }

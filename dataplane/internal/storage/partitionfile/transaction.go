@@ -126,6 +126,7 @@ func (f *File) update(write func(tx *mappedTx) error) error {
 		}
 		tx = mapped.bolt
 		mapped.loadFreelistHeader()
+		mapped.readRoots() // the commit would copy a wrong root even of a bucket that it does not change
 		return write(mapped)
 	})
 	if errors.Is(err, bboltErrors.ErrIncompatibleValue) { // a corrupt page marks an item as a bucket, or the reverse
