@@ -23,9 +23,9 @@ func testPolicy(t testing.TB) (policy *Policy, token, expiring string) {
 	second.ExpiresAt = now + 1000
 	policy = &Policy{Version: 1}
 	for _, c := range []Change{
-		SetRole{Role{Name: "reader", Capability: View, Grants: []Grant{{"a/", Read | List}, {"a/b/", Watch}}}},
-		SetRole{Role{Name: "writer", Grants: []Grant{{"", Write}}}},
-		SetUser{User{"ci", "writer"}}, CreateToken{first}, CreateToken{second},
+		SetRole{Role: Role{Name: "reader", Capability: View, Grants: []Grant{{"a/", Read | List}, {"a/b/", Watch}}}},
+		SetRole{Role: Role{Name: "writer", Grants: []Grant{{"", Write}}}},
+		SetUser{User: User{"ci", "writer"}}, CreateToken{first}, CreateToken{second},
 	} {
 		policy = mustApply(t, policy, c)
 	}
@@ -149,7 +149,7 @@ func TestRenew(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	narrowed := mustApply(t, policy, SetRole{Role{Name: "reader", Grants: []Grant{{"a/b/", Read}}}})
+	narrowed := mustApply(t, policy, SetRole{Role: Role{Name: "reader", Grants: []Grant{{"a/b/", Read}}}})
 	renewed, err := narrowed.Renew(&caller, now)
 	if err != nil {
 		t.Fatalf("narrowed role: %v", err)
@@ -195,15 +195,15 @@ func TestRejectedChanges(t *testing.T) {
 		want   error
 		text   string
 	}{
-		{SetUser{User{"x", "typo"}}, ErrUnknownRole, "admin, backup, operator, viewer, reader, writer"},
+		{SetUser{User: User{"x", "typo"}}, ErrUnknownRole, "admin, backup, operator, viewer, reader, writer"},
 		{CreateToken{Token{ID: "x", Role: "typo"}}, ErrUnknownRole, "typo"},
 		{CreateToken{taken}, ErrInvalid, "exists already"},
 		{CreateToken{Token{ID: "X", Role: "reader"}}, ErrInvalid, "lower-case"},
-		{SetUser{User{"admin", "reader"}}, ErrInvalid, "admin"},
-		{SetUser{User{"a/b", "reader"}}, ErrInvalid, "letters"},
-		{SetRole{Role{Name: "admin"}}, ErrInvalid, "built in"},
-		{SetRole{Role{Name: "x", Grants: []Grant{{"a", 0}}}}, ErrInvalid, "verbs"},
-		{SetRole{Role{Name: "x", Grants: []Grant{{strings.Repeat("k", MaxPrefixSize+1), Read}}}}, ErrInvalid, "1024"},
+		{SetUser{User: User{"admin", "reader"}}, ErrInvalid, "admin"},
+		{SetUser{User: User{"a/b", "reader"}}, ErrInvalid, "letters"},
+		{SetRole{Role: Role{Name: "admin"}}, ErrInvalid, "built in"},
+		{SetRole{Role: Role{Name: "x", Grants: []Grant{{"a", 0}}}}, ErrInvalid, "verbs"},
+		{SetRole{Role: Role{Name: "x", Grants: []Grant{{strings.Repeat("k", MaxPrefixSize+1), Read}}}}, ErrInvalid, "1024"},
 		{DeleteRole{Name: "reader"}, ErrRoleInUse, "2"},
 		{DeleteRole{Name: "viewer"}, ErrNotFound, "viewer"},
 		{DeleteRole{Name: "typo"}, ErrNotFound, "typo"},
@@ -228,7 +228,7 @@ func TestDeletingRoleDeletesItsUsers(t *testing.T) {
 	t.Parallel()
 	policy, token, _ := testPolicy(t)
 	policy = mustApply(t, policy, DeleteRole{Name: "reader", Force: true})
-	policy = mustApply(t, policy, SetRole{Role{Name: "reader", Grants: []Grant{{"", AllVerbs}}}})
+	policy = mustApply(t, policy, SetRole{Role: Role{Name: "reader", Grants: []Grant{{"", AllVerbs}}}})
 	if _, err := policy.AuthenticateToken(token, now); !errors.Is(err, ErrBadToken) {
 		t.Errorf("got %v, want %v", err, ErrBadToken)
 	}
@@ -241,7 +241,7 @@ func TestExpiredTokensAreDropped(t *testing.T) {
 	t.Parallel()
 	policy, _, _ := testPolicy(t)
 	for at, want := range map[Time]int{now + 2000: 2, now + 1001 + keepExpiredMillis: 1} {
-		next, err := policy.Apply(SetUser{User{"x", "reader"}}, 99, at)
+		next, err := policy.Apply(SetUser{User: User{"x", "reader"}}, 99, at)
 		if err != nil || len(next.Tokens) != want {
 			t.Errorf("%d ms later: got %+v, %v, want %d tokens", at-now, next, err, want)
 		}
@@ -289,7 +289,7 @@ func TestTimesAreLimited(t *testing.T) {
 func TestEncodeAndSignature(t *testing.T) {
 	t.Parallel()
 	policy, _, _ := testPolicy(t)
-	policy = mustApply(t, policy, SetRole{Role{Name: "binary", Grants: []Grant{{"\xff\xfe", Read}, {"", List}}}})
+	policy = mustApply(t, policy, SetRole{Role: Role{Name: "binary", Grants: []Grant{{"\xff\xfe", Read}, {"", List}}}})
 	key := SigningKey{7}
 	policy = policy.Signed(key)
 

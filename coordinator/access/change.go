@@ -21,7 +21,10 @@ const (
 type Change interface{ apply(p *Policy) error }
 
 // SetUser assigns a role to a client, replacing any earlier role.
-type SetUser struct{ User User }
+type SetUser struct {
+	User     User
+	IfAbsent bool `cluster_version:"5"` // see IsIfAbsent
+}
 
 // DeleteUser removes a client's role.
 type DeleteUser struct{ Name string }
@@ -33,7 +36,10 @@ type CreateToken struct{ Token Token }
 type RevokeToken struct{ ID string }
 
 // SetRole adds or replaces a role.
-type SetRole struct{ Role Role }
+type SetRole struct {
+	Role     Role
+	IfAbsent bool `cluster_version:"5"` // see IsIfAbsent
+}
 
 // DeleteRole deletes a role. If the role is assigned to users or tokens, the change is rejected unless Force is set.
 // Force deletes those users and tokens too, so that a later role of the same name cannot revive their permissions.
@@ -48,6 +54,24 @@ type RevokeCertificate struct{ Revocation Revocation }
 
 // UnrevokeCertificate cancels a RevokeCertificate.
 type UnrevokeCertificate struct{ Subject string }
+
+// IsIfAbsent reports whether a change may only add a user, role or issuer, and is rejected if that exists. Such a change
+// requires cluster version 5.
+func IsIfAbsent(c Change) bool {
+	switch c := c.(type) {
+	case SetUser:
+		return c.IfAbsent
+	case SetRole:
+		return c.IfAbsent
+	case SetIssuer:
+		return c.IfAbsent
+	}
+	return false
+}
+
+func existsError(what, name string) error {
+	return fmt.Errorf("%w: %s %.80q exists already, and was not replaced", ErrInvalid, what, name)
+}
 
 // Apply returns the policy that results from a change. now is the time that Admit returned on the leader.
 // If the change is rejected, the error explains how to correct it.
@@ -98,6 +122,10 @@ func (c SetUser) apply(p *Policy) error {
 	if err := p.requireRole(c.User.Role); err != nil {
 		return err
 	}
+	if _, exists := find(p.Users, c.User.Name, userName); exists && c.IfAbsent {
+		return existsError("user", c.User.Name)
+	}
+
 	p.Users = with(p.Users, c.User, userName)
 	return nil
 }
@@ -125,6 +153,10 @@ func (c RevokeToken) apply(p *Policy) (err error) {
 }
 
 func (c SetRole) apply(p *Policy) error {
+	if _, exists := p.Role(c.Role.Name); exists && c.IfAbsent {
+		return existsError("role", c.Role.Name)
+	}
+
 	c.Role.Grants = slices.Clone(c.Role.Grants)
 	p.Roles = with(p.Roles, c.Role, roleName)
 	return nil

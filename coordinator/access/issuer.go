@@ -34,7 +34,10 @@ type PublicKey struct {
 }
 
 // SetIssuer adds or replaces an issuer.
-type SetIssuer struct{ Issuer Issuer }
+type SetIssuer struct {
+	Issuer   Issuer
+	IfAbsent bool `cluster_version:"5"` // see IsIfAbsent
+}
 
 // DeleteIssuer removes an issuer, which invalidates all its tokens.
 type DeleteIssuer struct{ Name string }
@@ -49,6 +52,9 @@ type RefreshKeys struct {
 func (c SetIssuer) apply(p *Policy) error {
 	if err := p.requireRole(c.Issuer.Role); err != nil {
 		return err
+	}
+	if _, exists := p.Issuer(c.Issuer.Name); exists && c.IfAbsent {
+		return existsError("issuer", c.Issuer.Name)
 	}
 
 	c.Issuer.Keys = slices.Clone(c.Issuer.Keys)

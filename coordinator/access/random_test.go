@@ -20,7 +20,7 @@ func drawChange(t *rapid.T) Change {
 
 	switch rapid.IntRange(0, 8).Draw(t, "change") {
 	case 0:
-		return SetUser{User{name("user"), role()}}
+		return SetUser{User: User{name("user"), role()}}
 	case 1:
 		return DeleteUser{name("user")}
 	case 2:
@@ -38,7 +38,7 @@ func drawChange(t *rapid.T) Change {
 		for range rapid.IntRange(0, 3).Draw(t, "grants") {
 			r.Grants = append(r.Grants, Grant{rapid.SampledFrom(prefixes).Draw(t, "prefix"), Verbs(rapid.IntRange(1, int(AllVerbs)).Draw(t, "verbs"))})
 		}
-		return SetRole{r}
+		return SetRole{Role: r}
 	}
 }
 

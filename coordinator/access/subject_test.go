@@ -14,7 +14,7 @@ func roleWith(name string, prefixes ...string) SetRole {
 	for _, prefix := range prefixes {
 		role.Grants = append(role.Grants, Grant{Prefix: prefix, Verbs: AllVerbs})
 	}
-	return SetRole{role}
+	return SetRole{Role: role}
 }
 
 // admitAll applies changes as the leader would.
@@ -58,8 +58,8 @@ func TestSubjectsAreIsolated(t *testing.T) {
 	for i, first := range prefixes {
 		for _, second := range prefixes[i:] {
 			for _, changes := range [][]Change{
-				{roleWith("x", first, second), SetIssuer{issuerFor("x")}},
-				{roleWith("x", first), roleWith("y", second), SetIssuer{issuerFor("x")}, SetIssuer{issuerFor("y")}},
+				{roleWith("x", first, second), SetIssuer{Issuer: issuerFor("x")}},
+				{roleWith("x", first), roleWith("y", second), SetIssuer{Issuer: issuerFor("x")}, SetIssuer{Issuer: issuerFor("y")}},
 			} {
 				if p, err := admitAll(&Policy{}, changes...); err == nil {
 					admitted++
@@ -96,7 +96,7 @@ func checkIsolation(t *testing.T, p *Policy, subjects []string) {
 
 func TestPersonalGrantIsVoidWithoutSubject(t *testing.T) {
 	t.Parallel()
-	p, err := admitAll(&Policy{}, roleWith("web", "u/$sub/", "$subtotal/"), SetUser{User{Name: "ci", Role: "web"}})
+	p, err := admitAll(&Policy{}, roleWith("web", "u/$sub/", "$subtotal/"), SetUser{User: User{Name: "ci", Role: "web"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,7 +119,7 @@ func TestChangesThatConcernSubjects(t *testing.T) {
 	revoke := func(name string) Change { return RevokeCertificate{Revocation{Subject: name}} }
 
 	newKey := PublicKey{ID: "1", JWK: "new"}
-	p, _ := admitAll(&Policy{}, roleWith("web", "u/$sub/"), roleWith("other"), SetIssuer{web})
+	p, _ := admitAll(&Policy{}, roleWith("web", "u/$sub/"), roleWith("other"), SetIssuer{Issuer: web})
 	ada := signIn(t, p, "web", "ada@x")
 
 	for _, test := range []struct {
@@ -132,17 +132,17 @@ func TestChangesThatConcernSubjects(t *testing.T) {
 		{change: revoke("subject/web/ada%40x"), signsOut: true},
 		{change: revoke("subject/ada%40x"), signsOut: true},
 		{change: RefreshKeys{web, []PublicKey{newKey}}, signsOut: true},
-		{change: SetIssuer{changed(func(i *Issuer) { i.Audience = "x" })}, signsOut: true},
-		{change: SetIssuer{changed(func(i *Issuer) { i.Role = "other" })}, signsOut: true},
+		{change: SetIssuer{Issuer: changed(func(i *Issuer) { i.Audience = "x" })}, signsOut: true},
+		{change: SetIssuer{Issuer: changed(func(i *Issuer) { i.Role = "other" })}, signsOut: true},
 		{change: DeleteIssuer{web.Name}, signsOut: true},
 		{change: DeleteRole{Name: "web", Force: true}, signsOut: true},
 		{change: DeleteRole{Name: "web"}, rejection: "through an issuer"},
 		{change: revoke("subject/ada@x"), rejection: "want"},
-		{change: SetRole{Role{Name: "web", Capability: View}}, rejection: "cannot have the capability"},
-		{change: SetIssuer{issuerFor("admin")}, rejection: "cannot have the capability"},
-		{change: SetIssuer{changed(func(i *Issuer) { i.Name = "x" })}, rejection: "cannot share"},
-		{change: SetIssuer{changed(func(i *Issuer) { i.Audience = "" })}, rejection: "audience"},
-		{change: SetIssuer{changed(func(i *Issuer) { i.KeysURL = "http://x" })}, rejection: "https://"},
+		{change: SetRole{Role: Role{Name: "web", Capability: View}}, rejection: "cannot have the capability"},
+		{change: SetIssuer{Issuer: issuerFor("admin")}, rejection: "cannot have the capability"},
+		{change: SetIssuer{Issuer: changed(func(i *Issuer) { i.Name = "x" })}, rejection: "cannot share"},
+		{change: SetIssuer{Issuer: changed(func(i *Issuer) { i.Audience = "" })}, rejection: "audience"},
+		{change: SetIssuer{Issuer: changed(func(i *Issuer) { i.KeysURL = "http://x" })}, rejection: "https://"},
 		{change: RefreshKeys{changed(func(i *Issuer) { i.Audience = "x" }), web.Keys}, rejection: "was changed"},
 		{change: RefreshKeys{web, nil}, rejection: "0 keys"},
 		{change: roleWith("web", "u/$subject/"), rejection: "separator"},
@@ -169,18 +169,18 @@ func TestNewRoleOfIssuerKeepsSubjectsRevoked(t *testing.T) {
 	t.Parallel()
 	revoke := func(name string) Change { return RevokeCertificate{Revocation{Subject: name}} }
 	web := issuerFor("web")
-	p, err := admitAll(&Policy{}, roleWith("web"), roleWith("next"), SetIssuer{web},
-		revoke("subject/web/eve"), revoke("subject/web2/bob"), revoke("subject/web"), SetIssuer{web})
+	p, err := admitAll(&Policy{}, roleWith("web"), roleWith("next"), SetIssuer{Issuer: web},
+		revoke("subject/web/eve"), revoke("subject/web2/bob"), revoke("subject/web"), SetIssuer{Issuer: web})
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	web.Role = "next"
-	if _, err := admitAll(p, SetIssuer{web}); err == nil || !strings.Contains(err.Error(), "revoke subject/next/eve") {
+	if _, err := admitAll(p, SetIssuer{Issuer: web}); err == nil || !strings.Contains(err.Error(), "revoke subject/next/eve") {
 		t.Errorf("got %v, want the advice to revoke eve for the new role", err)
 	}
 	for _, remedy := range []Change{revoke("subject/next/eve"), revoke("subject/eve"), UnrevokeCertificate{"subject/web/eve"}} {
-		if _, err := admitAll(p, remedy, SetIssuer{web}); err != nil {
+		if _, err := admitAll(p, remedy, SetIssuer{Issuer: web}); err != nil {
 			t.Errorf("after %+v: %v", remedy, err)
 		}
 	}
@@ -192,8 +192,8 @@ func TestRecreatedIssuerKeepsSubjectsRevoked(t *testing.T) {
 	web := issuerFor("web")
 	other := issuerFor("other")
 	other.Name = "other"
-	p, err := admitAll(&Policy{}, roleWith("web"), roleWith("next"), roleWith("other"), SetIssuer{web},
-		revoke("subject/web/eve"), revoke("subject/bob"), revoke("client/web"), SetIssuer{other}, revoke("subject/other/ada"))
+	p, err := admitAll(&Policy{}, roleWith("web"), roleWith("next"), roleWith("other"), SetIssuer{Issuer: web},
+		revoke("subject/web/eve"), revoke("subject/bob"), revoke("client/web"), SetIssuer{Issuer: other}, revoke("subject/other/ada"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -201,15 +201,15 @@ func TestRecreatedIssuerKeepsSubjectsRevoked(t *testing.T) {
 	moved := web
 	moved.Role = "next"
 	for _, deletion := range []Change{DeleteIssuer{web.Name}, DeleteRole{Name: "web", Force: true}} {
-		_, err := admitAll(p, deletion, SetIssuer{moved})
+		_, err := admitAll(p, deletion, SetIssuer{Issuer: moved})
 		if err == nil || !strings.Contains(err.Error(), "revoke subject/next/eve") {
 			t.Errorf("after %+v: got %v, want the advice to revoke eve for the new role", deletion, err)
 		}
-		if _, err := admitAll(p, deletion, roleWith("web"), SetIssuer{web}); err != nil {
+		if _, err := admitAll(p, deletion, roleWith("web"), SetIssuer{Issuer: web}); err != nil {
 			t.Errorf("after %+v, with the same role: %v", deletion, err)
 		}
 		for _, remedy := range []Change{revoke("subject/next/eve"), revoke("subject/eve"), UnrevokeCertificate{"subject/web/eve"}} {
-			if _, err := admitAll(p, deletion, remedy, SetIssuer{moved}); err != nil {
+			if _, err := admitAll(p, deletion, remedy, SetIssuer{Issuer: moved}); err != nil {
 				t.Errorf("after %+v and %+v: %v", deletion, remedy, err)
 			}
 		}
@@ -232,7 +232,7 @@ func TestRevokedSubjectIsFoundAmongOtherRevocations(t *testing.T) {
 func TestRefreshedKeysFitFullPolicy(t *testing.T) {
 	t.Parallel()
 	web := issuerFor("web")
-	p, _ := admitAll(&Policy{}, roleWith("web"), SetIssuer{web})
+	p, _ := admitAll(&Policy{}, roleWith("web"), SetIssuer{Issuer: web})
 	p.Issuers[0].KeysCA = strings.Repeat("x", ordinaryLimit-p.size())
 
 	for size, want := range map[int]bool{1 << 10: true, revocationReserve: false} {

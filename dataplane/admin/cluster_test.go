@@ -3,6 +3,7 @@ package admin_test
 import (
 	"errors"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -125,6 +126,62 @@ func TestRestoredPolicyKeepsWhatExists(t *testing.T) {
 	revoked := must(demo.admin.Revocations(ctx)).Revoked
 	if len(revoked) != 1 || revoked[0].Subject != "client/former" {
 		t.Errorf("got revocations %v, want only client/former", revoked)
+	}
+}
+
+// An operator creates the second role, user or issuer of the backup after the merge has listed them.
+func TestRestoredPolicyKeepsWhatIsCreatedMeanwhile(t *testing.T) {
+	t.Parallel()
+	demo := startDemoCluster()
+	defer demo.stop()
+	c := demo.admin
+	ctx := t.Context()
+
+	keys := []access.PublicKey{must(signedtoken.GenerateKey()).Public}
+	issuer := func(name, audience string) access.Issuer {
+		return access.Issuer{Name: name, Audience: audience, Role: name, Keys: keys}
+	}
+	for _, test := range []struct {
+		what   string
+		saved  access.Policy
+		create func()
+		isKept func() bool
+	}{
+		{
+			what:   "role",
+			saved:  access.Policy{Roles: []access.Role{{Name: "a"}, {Name: "b", Capability: access.View}}},
+			create: func() { must(c.SetRole(ctx, access.Role{Name: "b"})) },
+			isKept: func() bool {
+				isOwn := func(r access.Role) bool { return r.Name == "b" && r.Capability != access.View }
+				return slices.ContainsFunc(must(c.Roles(ctx)).Roles, isOwn)
+			},
+		},
+		{
+			what:   "user",
+			saved:  access.Policy{Users: []access.User{{Name: "ann", Role: "a"}, {Name: "bob", Role: "a"}}},
+			create: func() { must(c.SetUser(ctx, "bob", "b")) },
+			isKept: func() bool { return slices.Contains(must(c.Users(ctx)).Users, access.User{Name: "bob", Role: "b"}) },
+		},
+		{
+			what:  "issuer",
+			saved: access.Policy{Issuers: []access.Issuer{issuer("a", "saved"), issuer("b", "saved")}},
+			create: func() {
+				must(c.SetIssuer(ctx, adminjson.SetIssuer{Name: "b", Audience: "own", Role: "b", Keys: signedtoken.FormatKeys(keys)}))
+			},
+			isKept: func() bool { return must(c.Issuers(ctx)).Issuers[1].Audience == "own" },
+		},
+	} {
+		create := sync.OnceFunc(test.create)
+		policy := restore.Policy{Cluster: c, Applied: func(*adminjson.RBACPolicyResult) { create() }}
+		if err := policy.Merge(ctx, &test.saved); !errors.Is(err, admin.ErrRejected) {
+			t.Errorf("%s: got %v, want a rejection", test.what, err)
+		}
+		if err := policy.Merge(ctx, &test.saved); err != nil {
+			t.Errorf("%s: the second merge: %v", test.what, err)
+		}
+		if !test.isKept() {
+			t.Errorf("the merge has replaced the operator's %s", test.what)
+		}
 	}
 }
 

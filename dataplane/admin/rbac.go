@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // policyAttemptTime is the time allowed for one attempt to change the RBAC policy. It exceeds the 5 s for which the
@@ -153,6 +154,34 @@ func (c *Client) RevokeCertificates(ctx context.Context, of CertificateSubject) 
 // UnrevokeCertificates undoes [Client.RevokeCertificates].
 func (c *Client) UnrevokeCertificates(ctx context.Context, of CertificateSubject) (*adminjson.RBACPolicyResult, error) {
 	return c.changePolicy(ctx, "/v1/certificates/unrevoke", adminjson.Certificate{Subject: of})
+}
+
+// AddRole is like [Client.SetRole], but fails with [ErrRejected] if the role exists. A cluster below version 5 cannot
+// check that, and replaces the role.
+func (c *Client) AddRole(ctx context.Context, role Role) (*adminjson.RBACPolicyResult, error) {
+	request := adminjson.SetRole{Capability: role.Capability, Grants: role.Grants, Limits: role.Limits}
+	return c.addToPolicy(ctx, "/v1/roles/"+url.PathEscape(role.Name), &request, &request.IfAbsent)
+}
+
+// AddUser is to [Client.SetUser] what [Client.AddRole] is to SetRole.
+func (c *Client) AddUser(ctx context.Context, name, role string) (*adminjson.RBACPolicyResult, error) {
+	request := adminjson.SetUser{Role: role}
+	return c.addToPolicy(ctx, "/v1/users/"+url.PathEscape(name), &request, &request.IfAbsent)
+}
+
+// AddIssuer is to [Client.SetIssuer] what [Client.AddRole] is to SetRole.
+func (c *Client) AddIssuer(ctx context.Context, issuer adminjson.SetIssuer) (*adminjson.RBACPolicyResult, error) {
+	return c.addToPolicy(ctx, "/v1/issuers", &issuer, &issuer.IfAbsent)
+}
+
+// addToPolicy sends a change. It first sets ifAbsent, which points into body, if the cluster supports that field.
+func (c *Client) addToPolicy(ctx context.Context, path string, body any, ifAbsent *bool) (*adminjson.RBACPolicyResult, error) {
+	cluster, err := c.newestCluster(ctx)
+	if err != nil {
+		return nil, err
+	}
+	*ifAbsent = cluster.ClusterVersion >= partition.ClusterVersion5
+	return c.changePolicy(ctx, path, body)
 }
 
 func (c *Client) changePolicy(ctx context.Context, path string, body any) (*adminjson.RBACPolicyResult, error) {

@@ -91,8 +91,7 @@ func EncodeAt(clusterVersion partition.ClusterVersion, m Message) []byte {
 	if needsVersion4(m) {
 		clusterVersion = max(clusterVersion, partition.ClusterVersion4)
 	}
-	// A coordinator that forwards this request may not know yet that the cluster version was raised.
-	if r, ok := m.(AdminRequest); ok && r.Settings.BackupChange != nil {
+	if needsVersion5(m) {
 		clusterVersion = max(clusterVersion, partition.ClusterVersion5)
 	}
 
@@ -113,6 +112,18 @@ func needsVersion4(m Message) bool {
 		return m.Policy.NeedsVersion4()
 	case ChangeRBACPolicyRequest:
 		return access.NeedsVersion4(m.Change)
+	}
+	return false
+}
+
+// needsVersion5 reports whether an earlier format would drop a part of a request. A coordinator that forwards the
+// request may not know yet that the cluster version was raised.
+func needsVersion5(m Message) bool {
+	switch m := m.(type) {
+	case AdminRequest:
+		return m.Settings.BackupChange != nil
+	case ChangeRBACPolicyRequest:
+		return access.IsIfAbsent(m.Change)
 	}
 	return false
 }

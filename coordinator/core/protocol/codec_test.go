@@ -306,3 +306,16 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+// Without IfAbsent, the leader would replace what the request must keep.
+func TestEarlierFormatKeepsIfAbsent(t *testing.T) {
+	t.Parallel()
+	for _, change := range []access.Change{
+		access.SetUser{IfAbsent: true}, access.SetRole{IfAbsent: true}, access.SetIssuer{IfAbsent: true},
+	} {
+		got, err := Decode(EncodeAt(partition.ClusterVersion4, ChangeRBACPolicyRequest{Change: change}))
+		if request, _ := got.(ChangeRBACPolicyRequest); err != nil || !access.IsIfAbsent(request.Change) {
+			t.Errorf("got %+v and %v, want %+v", got, err, change)
+		}
+	}
+}

@@ -94,7 +94,7 @@ func postPolicy[Body any](s *Server, change func(id string, body Body) access.Ch
 }
 
 func setUser(name string, body adminjson.SetUser) access.Change {
-	return access.SetUser{User: access.User{Name: name, Role: body.Role}}
+	return access.SetUser{User: access.User{Name: name, Role: body.Role}, IfAbsent: body.IfAbsent}
 }
 
 func deleteUser(name string, _ struct{}) access.Change {
@@ -103,7 +103,7 @@ func deleteUser(name string, _ struct{}) access.Change {
 
 func setRole(name string, body adminjson.SetRole) access.Change {
 	role := access.Role{Name: name, Capability: body.Capability, Grants: body.Grants, Limits: body.Limits}
-	return access.SetRole{Role: role}
+	return access.SetRole{Role: role, IfAbsent: body.IfAbsent}
 }
 
 func deleteRole(name string, body adminjson.DeleteRole) access.Change {
@@ -143,7 +143,8 @@ func (s *Server) issuerCommand(operation, _ string, body adminjson.SetIssuer) (p
 		issuer.Keys = set.Keys
 		s.Commands.logSkippedKeys(issuer.Name, set.Skipped)
 	}
-	return protocol.ChangeRBACPolicyRequest{Operation: operation, Change: access.SetIssuer{Issuer: issuer}}, nil
+	change := access.SetIssuer{Issuer: issuer, IfAbsent: body.IfAbsent}
+	return protocol.ChangeRBACPolicyRequest{Operation: operation, Change: change}, nil
 }
 
 // tokenCommand adds a token. The caller generates the secret and sends only its hash.

@@ -74,6 +74,8 @@ type RecoverMap struct {
 // SetUser is the body of POST /v1/users/{name}.
 type SetUser struct {
 	Role string `json:"role"`
+	// IfAbsent rejects the command if the user exists. It requires cluster version 5.
+	IfAbsent bool `json:"if_absent,omitzero"`
 }
 
 // SetRole is the body of POST /v1/roles/{name}.
@@ -81,6 +83,8 @@ type SetRole struct {
 	Capability access.Capability `json:"capability"`
 	Grants     []access.Grant    `json:"grants,omitempty"`
 	Limits     access.Limits     `json:"limits,omitzero"`
+	// IfAbsent rejects the command if the role exists. It requires cluster version 5.
+	IfAbsent bool `json:"if_absent,omitzero"`
 }
 
 // SetIssuer is the body of POST /v1/issuers. It requires Keys, KeysURL or both.
@@ -97,6 +101,8 @@ type SetIssuer struct {
 	KeysURL string `json:"keys_url,omitempty"`
 	// KeysCA contains PEM certificates that replace the system's CAs for KeysURL.
 	KeysCA string `json:"keys_ca,omitempty"`
+	// IfAbsent rejects the command if the issuer exists. It requires cluster version 5.
+	IfAbsent bool `json:"if_absent,omitzero"`
 }
 
 // DeleteIssuer is the body of POST /v1/issuers/delete.
