@@ -195,13 +195,16 @@ func TestMigrateFromEtcd(t *testing.T) {
 	m.want(`etcdctl put session me --lease $(etcdctl lease grant 600 | cut -d' ' -f2)`, "OK")
 	want["session"] = "me"
 
-	m.afterFirstPage("etcdctl put empty changed && etcdctl put new key && etcdctl del session")
-	m.runSection("From etcd", "... keys", fmt.Sprint(len(want), " keys"))
+	// Only a key whose lease ends during the export is left out.
+	m.want(`export ENDING=$(etcdctl lease grant 600 | cut -d' ' -f2); etcdctl put lock me --lease $ENDING`, "OK")
+
+	m.afterFirstPage("etcdctl put empty changed && etcdctl put new key && etcdctl del session && etcdctl lease revoke $ENDING")
+	m.runSection("From etcd", "... keys imported.", fmt.Sprint(len(want), " keys imported.\n1 key has expired..."))
 	m.want("etcdctl get empty --print-value-only", "changed")
 	wantStrings(t, m.target, want)
 	m.want("holdfast export | grep -c expires_at", "1")
-	if ttl, _ := strconv.Atoi(m.target.text("ttl", "session")); ttl < 3000 || ttl > 3600 {
-		t.Errorf("the key with a lease has a TTL of %d s, want about an hour", ttl)
+	if ttl, _ := strconv.Atoi(m.target.text("ttl", "session")); ttl < 300 || ttl > 600 {
+		t.Errorf("the key with a lease has a TTL of %d s, want what remains of 600 s", ttl)
 	}
 }
 
