@@ -7,7 +7,8 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-ARG VERSION=devel
+# Without a version, the binary names the release that its sources follow, but no commit.
+ARG VERSION
 ENV CGO_ENABLED=0
 RUN go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$VERSION" -o bin/holdfast ./cmd/holdfast
 RUN mkdir -p bin/root/data && mkdir -m 1777 bin/root/tmp

@@ -12,8 +12,8 @@ import (
 // releaseRepository creates a repository without tags, in which 0.9.0 and 0.10.0 are released. It has the real scripts
 // for releases and stages, but its stages only print their names, and the one that $BROKEN names fails.
 const releaseRepository = `
-	mkdir -p scripts/{check,release} bin dataplane "$ARCHIVES"
-	cp "$SCRIPTS"/release/{release,releases}.sh scripts/release
+	mkdir -p scripts/{check,release} bin cmd/holdfast dataplane "$ARCHIVES"
+	cp "$SCRIPTS"/release/{release,releases,version}.sh scripts/release
 	cp "$SCRIPTS"/check/stages.sh scripts/check
 	cat >scripts/check/check.sh <<-'END'
 		#!/usr/bin/env bash
@@ -31,6 +31,7 @@ const releaseRepository = `
 	END
 	chmod +x bin/go scripts/*/*.sh
 	echo /bin/ >.gitignore
+	echo 0.10.0 >cmd/holdfast/release.txt
 	printf '## [Unreleased]\n- A change.\n' >CHANGELOG.md
 	printf 'vulncheck build dist:\n\t@true\n' >Makefile
 	echo 'FROM golang:1.27.3 AS build' >Dockerfile
@@ -112,7 +113,26 @@ func TestReleaseContinuesWhereItStopped(t *testing.T) {
 	}
 
 	files, err := run("git diff --name-only HEAD~1 v0.11.0")
-	if want := "CHANGELOG.md\n" + archives + "/0.11.0.zip\n"; err != nil || files != want {
+	if want := "CHANGELOG.md\ncmd/holdfast/release.txt\n" + archives + "/0.11.0.zip\n"; err != nil || files != want {
 		t.Errorf("got %v and a release that changes %q, want %q", err, files, want)
+	}
+}
+
+func TestVersionNeedsNoTag(t *testing.T) {
+	t.Parallel()
+	run := newReleaseRepository(t)
+	const commit = `\+20270102030405\.g[0-9a-f]{12}`
+	for _, step := range []struct{ script, want string }{
+		{"true", `v0\.10\.0`},
+		{"GIT_COMMITTER_DATE=2027-01-02T05:04:05+02:00 change dataplane/a.go", `v0\.10\.0` + commit},
+		{"echo change >>dataplane/a.go", `v0\.10\.0` + commit + `\.dirty`},
+		{"git commit -qam change; release &>/dev/null; git tag -d v0.11.0 >/dev/null", `v0\.11\.0`},
+		{"echo change >>dataplane/a.go", `v0\.11\.0\+.*\.dirty`},
+		{"rm -rf .git", `v0\.11\.0\+devel`},
+	} {
+		got, err := run(step.script + "; scripts/release/version.sh")
+		if err != nil || !regexp.MustCompile("^"+step.want+"\n$").MatchString(got) {
+			t.Fatalf("after %s: got %v and %q, want %s", step.script, err, got, step.want)
+		}
 	}
 }

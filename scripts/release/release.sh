@@ -14,7 +14,7 @@ source scripts/release/releases.sh
 resume="Commit the fix, and run make release again."
 
 # The files that users receive or that decide what they receive, as pathspecs. The Dockerfile names the version of Go.
-product=(cmd coordinator dataplane partition transport go.mod go.sum Dockerfile scripts/deploy scripts/release/dist scripts/release/licenses.sh
+product=(cmd coordinator dataplane partition transport go.mod go.sum Dockerfile scripts/deploy scripts/release/dist scripts/release/{licenses,version}.sh
   'docs/use/shared-list/holdfast.*' ':!*.md' ':!*_test.go')
 
 uncommitted() {
@@ -28,7 +28,7 @@ fail() {
 
 version=${1:-}
 version=${version#v}
-unset MAKEFLAGS VERSION STAGES # other targets take the version from git, and no stage may be left out
+unset MAKEFLAGS VERSION STAGES # other targets take the version from version.sh, and no stage may be left out
 last=$(list_releases | tail -1)
 
 [[ $version =~ ^(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}$ ]] || fail "want a version such as VERSION=0.5.0"
@@ -109,7 +109,8 @@ go run ./scripts/golden write "$version"
 trap 'rm -rf "$work"' EXIT
 awk -v heading="## [$version] - $(date -u +%F)" '{ print } $0 == "## [Unreleased]" { print ""; print heading }' CHANGELOG.md >"$work/changelog"
 cp "$work/changelog" CHANGELOG.md
-git add CHANGELOG.md "$golden"
+echo "$version" >cmd/holdfast/release.txt
+git add CHANGELOG.md cmd/holdfast/release.txt "$golden"
 git commit --quiet -m "release: $version" -m "These stages have passed, each on the commit beside it:" -m "$(<"$progress")"
 git tag -a "v$version" -m "Holdfast $version"
 make dist || fail "v$version is tagged, but not built: rerun make dist"

@@ -28,7 +28,7 @@ var platforms = []platform{{"linux", "amd64"}, {"linux", "arm64"}, {"darwin", "a
 
 // release is what all files have in common.
 type release struct {
-	described string    // the output of git describe, which the binary prints as its version
+	described string    // the output of version.sh, which the binary prints as its version
 	version   string    // the semantic version in packages and in the names of files
 	time      time.Time // the commit's time; every file in an archive or package has it
 }
@@ -42,7 +42,7 @@ type build struct {
 
 func main() {
 	root := flag.String("root", "../../..", "the repository's root")
-	described := flag.String("version", "", "the version, as git describe prints it")
+	described := flag.String("version", "", "the version, as version.sh prints it")
 	flag.Parse()
 	log.SetFlags(0)
 	if err := run(*root, *described); err != nil {
@@ -97,7 +97,7 @@ func newRelease(described string) (release, error) {
 		return release{}, fmt.Errorf("time of the commit: %w", err)
 	}
 	committed := time.Unix(seconds, 0).UTC()
-	version, err := semanticVersion(described, committed)
+	version, err := semanticVersion(described)
 	return release{described, version, committed}, err
 }
 

@@ -124,11 +124,9 @@ func TestPackageUpgradeAndRollback(t *testing.T) {
 
 	block := forThisMachine.Replace(documented(t, "upgrades.md", "apt install ./"))
 	installCurrent, restart, _ := strings.Cut(strings.TrimSpace(block), "\n")
-	_, documentedName, _ := strings.Cut(installCurrent, "./")
 	for _, m := range machines {
-		run(t, exec.Command("cp", distFile(t, "*_"+runtime.GOARCH+".deb"), m.root+"/root/"+documentedName))
+		run(t, exec.Command("install", "-D", "-m", "644", "-t", m.root+"/root/new", distFile(t, "*_"+runtime.GOARCH+".deb")))
 	}
-	installCurrent += " --allow-downgrades" // in a clone without tags, the current package has the version 0.0.0
 	installPrevious := forThisMachine.Replace(documented(t, "upgrades.md", "apt install --allow-downgrades"))
 
 	// The package may arrive long before the restart, so a renewal must still reach the old servers.
