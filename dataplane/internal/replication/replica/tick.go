@@ -263,6 +263,9 @@ func (g *ExecutorGroup) CheckSkipped(now Time) error {
 	}
 
 	hasTicked := g.schedule.lastTick == g.now
+	if hasTicked && g.schedule.allDue { // the tick has woken all replicas, as when a takeover finds a new cluster time
+		return nil
+	}
 	for _, slot := range g.schedule.slots {
 		isAwake := slot.dueAt == NoTime
 		if hasTicked && isAwake { // a tick skips only quiescent replicas
