@@ -19,7 +19,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
 )
 
 // Bucket is a directory or a prefix in S3: see package bucket. Each name includes a directory, as in "objects/a".
