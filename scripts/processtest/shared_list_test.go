@@ -215,6 +215,20 @@ func TestSharedListChangesOnlyWhatIsClicked(t *testing.T) {
 	}
 }
 
+// The items of one transaction have the same ETag.
+func TestSharedListTellsItemsWithEqualETagsApart(t *testing.T) {
+	t.Parallel()
+	p, keys := newListTab(t)
+	_, err := keys.Txn().Then(client.PutOp("list/{a}1", []byte("Milk")), client.PutOp("list/{a}2", []byte("Tea"))).Do(t.Context())
+	must(t, err)
+	p.waitForItems("Milk", "Tea")
+
+	p.click(`[data-key="list/{a}1"] .done`, "")
+	p.click(`[data-key="list/{a}2"] .done`, "")
+	p.waitForText("#count", "2 of 2 done")
+	p.waitForItems("Milk!", "Tea!")
+}
+
 func TestSharedListOutlastsLongOutage(t *testing.T) {
 	t.Parallel()
 	p, _ := newListTab(t)

@@ -8,7 +8,7 @@ const RETRY_PAUSE = 5_000; // in milliseconds, after the client has given up on 
 
 const $ = (selector, parent = document) => parent.querySelector(selector);
 const rows = new Map(); // key → { element, version: { etag, item, text }, edited: the version that the user's typing changes }
-const ownWrites = new Map(); // ETag → the version by which this tab has replaced it
+const ownWrites = new Map(); // ETag and key → the version by which this tab has replaced it
 let writes = Promise.resolve(); // this tab sends one write at a time
 let writing = new AbortController(); // the AbortController of the writes that were made with this store's token
 let store;
@@ -132,7 +132,8 @@ function add(text) {
 function change(key, version, fields) {
   const what = fields?.text ? `“${fields.text}”` : `Your change of “${version.text}”`;
   enqueue(key, what, async (signal) => {
-    while (ownWrites.has(version.etag)) version = ownWrites.get(version.etag); // the watch may not have shown them yet
+    // The watch may not have shown this tab's earlier writes yet. Different keys can have the same ETag.
+    while (ownWrites.has(version.etag + key)) version = ownWrites.get(version.etag + key);
     const options = { ifMatch: version.etag, signal };
     const item = fields && { ...version.item, ...fields };
     let etag = await (item ? put(key, item, { ...options, keepTTL: true }) : store.delete(key, options));
@@ -148,7 +149,7 @@ function change(key, version, fields) {
       notify(`${$("#notice").textContent} Another tab changed this item first. ${what} was not saved.`.trim());
       drawRow(key);
     } else if (item) {
-      ownWrites.set(version.etag, { etag, item });
+      ownWrites.set(version.etag + key, { etag, item });
     }
   });
 }
