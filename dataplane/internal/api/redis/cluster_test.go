@@ -3,6 +3,7 @@ package redis
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -62,6 +63,13 @@ func TestSlots(t *testing.T) {
 			CLUSTER SLOTS -> [[:0 :8191 ["n1" :16379 "ID1" []]] [:8192 :12287 ["n2" :16379 "ID2" []]] [:12288 :16383 ["n1" :16379 "ID1" []]]]
 			CLUSTER NODES -> "ID1 n1:16379@0 myself,master - 0 0 1 connected 0-8191 12288-16383\nID2 n2:16379@0 master - 0 0 1 connected 8192-12287\n` +
 			`ID3 n3:16379@0 master,fail - 0 0 1 disconnected\n"`))
+
+		succeeded := *m // n2 has taken over the address of n3
+		succeeded.Nodes = slices.Clone(m.Nodes)
+		succeeded.Nodes[1].Services = m.Nodes[2].Services
+		n.partitionMap.Store(&succeeded)
+		c.run(ids.Replace(`CLUSTER NODES -> "ID1 n1:16379@0 myself,master - 0 0 1 connected 0-8191 12288-16383\n` +
+			`ID2 n3:16379@0 master - 0 0 1 connected 8192-12287\n"`))
 
 		for _, m := range []*partition.Map{nil, fakeMap(2)} {
 			n.partitionMap.Store(m)
