@@ -8,8 +8,11 @@ import (
 	"io"
 	mathrand "math/rand/v2"
 	"os"
+	"os/signal"
 	"path/filepath"
+	"regexp"
 	"strings"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -51,11 +54,17 @@ const (
 	progressInterval = 5 * time.Second
 )
 
+// headerSafePrefix matches the prefixes that fit into an Idempotency-Key, which the clients derive from their keys.
+var headerSafePrefix = regexp.MustCompile(`^[!-~]{0,64}$`)
+
 // Validate is called by kong.
 func (c *observeCommand) Validate() error {
 	var errs []error
 	if strings.ContainsAny(c.Prefix, "{}()") { // the checks would take all keys for one group
 		errs = append(errs, errors.New("--prefix must not contain braces or parentheses"))
+	}
+	if !headerSafePrefix.MatchString(c.Prefix) {
+		errs = append(errs, errors.New("--prefix: want at most 64 printable ASCII characters, without spaces"))
 	}
 	if c.Clients < 1 || c.Clients > 500 {
 		errs = append(errs, errors.New("--clients: want 1 to 500"))
@@ -67,7 +76,16 @@ func (c *observeCommand) Validate() error {
 }
 
 // Run observes the cluster, and prints the verdict.
-func (c *observeCommand) Run(ctx context.Context) error { return c.run(ctx, os.Stdout) }
+func (c *observeCommand) Run(ctx context.Context) error {
+	// The run must delete its keys even if its terminal is gone, or if Ctrl-C has also ended the reader of its output.
+	signal.Ignore(syscall.SIGPIPE)
+	if !signal.Ignored(syscall.SIGHUP) { // under nohup, the run continues
+		var stop context.CancelFunc
+		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
+		defer stop()
+	}
+	return c.run(ctx, os.Stdout)
+}
 
 func (c *observeCommand) run(ctx context.Context, out io.Writer) error {
 	target, err := c.connect(ctx)
@@ -159,12 +177,12 @@ func (o *observation) run(ctx context.Context, dir string) error {
 	errFindings := checkFindings(o.out, findings)
 	o.printAvailability(operations)
 
-	err = errors.Join(errFindings, errLoad, errWatches, errDelete, errFiles)
+	err = errors.Join(errFindings, errLoad, errWatches, errFiles)
 	switch {
 	case err != nil || errors.Is(errFinal, errViolation):
-		return errors.Join(err, errFinal)
-	case errFinal != nil:
-		return inconclusive("the cluster has not recovered within %v: %w", o.flags.Recovery, errFinal)
+		return errors.Join(err, errFinal, errDelete)
+	case errFinal != nil || errDelete != nil:
+		return inconclusive("the cluster has not recovered within %v: %w", o.flags.Recovery, errors.Join(errFinal, errDelete))
 	}
 	return o.checkEnough(operations, findings)
 }

@@ -12,11 +12,14 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
+	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -231,6 +234,101 @@ func TestObserveGivesNoVerdictOnFewOperations(t *testing.T) {
 	}
 }
 
+// A cluster that is gone can neither be read nor cleaned up, which is no violation.
+func TestObserveGivesNoVerdictWithoutRecovery(t *testing.T) {
+	kv, node := startOwnCluster(t)
+	_, err := kv.Put(t.Context(), "ready", nil)
+	must(t, err)
+
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if isKeyRequest(r, http.MethodPut) {
+			interrupt()
+		}
+		if ctx.Err() != nil || r.URL.Path == "/v1/nodes" { // direct routing would bypass the handler
+			panic(http.ErrAbortHandler)
+		}
+		node.ServeHTTP(w, r)
+	}))
+	defer server.Close()
+
+	command := observeCommand{
+		targetFlags: targetFlags{Server: []string{server.URL}},
+		Duration:    time.Hour, Prefix: "chaos/", Clients: 1, Recovery: time.Millisecond, Dir: t.TempDir(), CheckTimeout: time.Minute,
+	}
+	err = command.run(ctx, io.Discard)
+	if !errors.As(err, new(cli.Inconclusive)) || !strings.Contains(err.Error(), `holdfast delete --prefix "chaos/`) {
+		t.Errorf("got %v, want an inconclusive run, and the command that deletes its keys", err)
+	}
+}
+
+// asTool is the variable that makes the test binary run as the tool.
+const asTool = "CHAOS_TEST_AS_TOOL"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(asTool) != "" {
+		main()
+		return
+	}
+	m.Run()
+}
+
+// Ctrl-C also ends a tee that reads the output, and a broken SSH connection takes the terminal away.
+func TestObserveDeletesItsKeysWithoutTerminal(t *testing.T) {
+	for _, sent := range []syscall.Signal{syscall.SIGINT, syscall.SIGHUP} {
+		t.Run(sent.String(), func(t *testing.T) {
+			kv, node := startOwnCluster(t)
+			_, err := kv.Put(t.Context(), "ready", nil)
+			must(t, err)
+			server := httptest.NewServer(node)
+			defer server.Close()
+
+			// A child inherits an ignored signal, as under nohup, but not a handled one.
+			_, restore := signal.NotifyContext(t.Context(), sent)
+			defer restore()
+
+			tool := exec.CommandContext(t.Context(), os.Args[0], "observe", "--server", server.URL, "--duration", "1h",
+				"--clients", "1", "--recovery", "5m", "--dir", t.TempDir())
+			tool.Env = []string{asTool + "=1"}
+			output, err := tool.StdoutPipe()
+			must(t, err)
+			must(t, tool.Start())
+
+			starting, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			must(t, wait.Until(starting, "the run has written a key", func(ctx context.Context) error {
+				for _, err := range kv.List(ctx, "chaos/") {
+					return err
+				}
+				return errors.New("no key exists")
+			}))
+
+			must(t, output.Close())
+			must(t, tool.Process.Signal(sent))
+			err = tool.Wait()
+			if !tool.ProcessState.Exited() {
+				t.Errorf("got %v, want that the tool finishes its run", err)
+			}
+			for item := range kv.List(t.Context(), "chaos/") {
+				t.Fatalf("the key %q remains", item.Key)
+			}
+		})
+	}
+}
+
+func TestObserveRejectsPrefixesThatItsClientsCannotUse(t *testing.T) {
+	t.Parallel()
+	for prefix, isValid := range map[string]bool{
+		"": true, "team:a/chaos/": true, "{a}/": false, "prüfung/": false, " a/": false, strings.Repeat("a", 65): false,
+	} {
+		command := observeCommand{Prefix: prefix, Clients: 1, Duration: time.Second, Recovery: time.Second}
+		if err := command.Validate(); (err == nil) != isValid {
+			t.Errorf("%q: got %v, want valid: %v", prefix, err, isValid)
+		}
+	}
+}
+
 func TestClusterFlagSuppliesAddressesAndCertificates(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv("HOLDFAST_SERVER", "other.test:7070") // the flag overrides the variable
@@ -263,5 +361,19 @@ func TestLongestRefusalSpansKeys(t *testing.T) {
 	})
 	if got.start != 5*time.Second || got.end != 25*time.Second {
 		t.Errorf("got an outage from %v to %v, want from 5s to 25s", got.start, got.end)
+	}
+}
+
+func TestLongestRefusalKeepsSlowWritesApart(t *testing.T) {
+	t.Parallel()
+	var writes []history.Operation
+	for i := range 10 {
+		call := time.Duration(i) * time.Second
+		writes = append(writes, history.Operation{
+			Kind: history.Put, Key: fmt.Sprint("k", i), Call: call, Return: call + 2*time.Second, Outcome: history.Applied,
+		})
+	}
+	if got := longestRefusal(writes); got.length() != 2*time.Second {
+		t.Errorf("got an outage of %v, want the 2s of one write", got.length())
 	}
 }

@@ -112,36 +112,44 @@ func longestRefusal(operations []history.Operation) (longest outage) {
 	slices.SortFunc(writes, func(a, b history.Operation) int { return cmp.Compare(a.Return, b.Return) })
 
 	// A key's refusal lasts from the first attempt after a served write until the next served write, or the last attempt.
-	var refusals []outage
-	open := map[string]outage{}
+	type refusal struct {
+		outage
+		isOver bool // the key has served a write at the end
+	}
+	var refusals []refusal
+	open := map[string]refusal{}
 	servedAt := map[string]time.Duration{}
 	for i := range writes {
 		o := &writes[i]
-		start := max(o.Call, servedAt[o.Key])
+		r := refusal{outage: outage{start: max(o.Call, servedAt[o.Key]), end: o.Return}}
 		if earlier, ok := open[o.Key]; ok {
-			start = min(start, earlier.start)
+			r.start = min(r.start, earlier.start)
 		}
-		open[o.Key] = outage{start: start, end: o.Return}
+		r.isOver = o.Outcome == history.Applied || o.Outcome == history.ConditionFailed
+		open[o.Key] = r
 
-		if o.Outcome == history.Applied || o.Outcome == history.ConditionFailed {
-			refusals = append(refusals, open[o.Key])
+		if r.isOver {
+			refusals = append(refusals, r)
 			delete(open, o.Key)
 			servedAt[o.Key] = o.Return
 		}
 	}
 	refusals = slices.AppendSeq(refusals, maps.Values(open))
-	refusals = slices.DeleteFunc(refusals, func(o outage) bool { return o.length() < minRefusal })
-	slices.SortFunc(refusals, func(a, b outage) int { return cmp.Compare(a.start, b.start) })
+	refusals = slices.DeleteFunc(refusals, func(r refusal) bool { return r.length() < minRefusal })
+	slices.SortFunc(refusals, func(a, b refusal) int { return cmp.Compare(a.start, b.start) })
 
-	// Join the refusals of all keys, across the pauses between attempts.
-	var joined outage
-	for i, next := range refusals {
-		if i == 0 || next.start > joined.end+minRefusal {
-			joined = next
+	// If the clients have left a key before its refusal was over, the refusals of the next keys continue it. Others are
+	// not joined, or the overlapping writes of a cluster that is merely slow would add up to one long outage.
+	var abandoned outage
+	for _, r := range refusals {
+		if abandoned.length() > 0 && r.start <= abandoned.end+minRefusal {
+			r.start = abandoned.start
 		}
-		joined.end = max(joined.end, next.end)
-		if joined.length() > longest.length() {
-			longest = joined
+		if !r.isOver {
+			abandoned = outage{start: r.start, end: max(abandoned.end, r.end)}
+		}
+		if r.length() > longest.length() {
+			longest = r.outage
 		}
 	}
 	return longest
