@@ -27,6 +27,7 @@ func TestRelayAndDebugArchive(t *testing.T) {
 		Partitions:       4,
 		Secure:           true,
 		CoordinatorFlags: []string{"--audit-log", audit},
+		NodeFlags:        []string{"--log-level", "trace"}, // the archive must omit the keys in the request log
 	}
 	c := &accessCluster{start(t, options), t}
 
