@@ -142,7 +142,7 @@ func (s *sorter) close() {
 func (s *sorter) keyStream(r run) cipher.Stream {
 	var counter [aes.BlockSize]byte
 	binary.BigEndian.PutUint64(counter[:], uint64(r.offset))
-	return cipher.NewCTR(s.cipher, counter[:])
+	return cipher.NewCTR(s.cipher, counter[:]) //nolint:gosec // the counter is not constant: it begins with the offset
 }
 
 func appendField(b, field []byte) []byte {
