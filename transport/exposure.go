@@ -34,6 +34,11 @@ func CheckExposure(certificates *certs.Store, insecure bool, addrs ...string) er
 // IsLoopback reports whether an address, "host:port", can be reached from this machine only.
 func IsLoopback(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr) // a malformed address has no host, and so is not a loopback address
+	return IsLoopbackHost(host)
+}
+
+// IsLoopbackHost reports whether a host name or an IP address, without a port, always means this machine.
+func IsLoopbackHost(host string) bool {
 	ip, err := netip.ParseAddr(host)
 	return host == "localhost" || (err == nil && ip.Unmap().IsLoopback())
 }

@@ -212,7 +212,7 @@ func checkCompatible(a, b Server) error {
 	return nil
 }
 
-func isLoopback(s Server) bool { return transport.IsLoopback(net.JoinHostPort(s.Host, NodePort)) }
+func isLoopback(s Server) bool { return transport.IsLoopbackHost(s.Host) }
 
 // placeCoordinators puts the coordinators on the first machines, spread over as many zones as possible. With fewer
 // than three machines it places only one, since two coordinators would not tolerate a failure either.

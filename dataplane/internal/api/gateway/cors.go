@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/url"
 	"slices"
@@ -13,6 +12,8 @@ import (
 
 	"github.com/rs/cors"
 	"golang.org/x/time/rate"
+
+	"github.com/holdfast-io/holdfast/transport"
 )
 
 // preflightLifetime is how long a browser may cache the response to a preflight. The node also checks the origin of
@@ -70,12 +71,7 @@ func (a *allowedOrigins) explainRejection(w http.ResponseWriter, r *http.Request
 		a.log.Warn("request of a web page rejected: its origin is not in --allowed-origins",
 			slog.String("origin", fmt.Sprintf("%.100s", origin)))
 	})
-	if isLoopback(origin) {
+	if u, err := url.Parse(origin); err == nil && transport.IsLoopbackHost(u.Hostname()) {
 		w.Header().Set("Access-Control-Allow-Origin", origin) // a preflight still fails, because of its status
 	}
-}
-
-func isLoopback(origin string) bool {
-	u, err := url.Parse(origin)
-	return err == nil && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
 }
