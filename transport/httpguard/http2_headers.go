@@ -52,7 +52,7 @@ func newHeaderReader(maxBytes int, onRequest func(headerBytes int) bool) *header
 
 // read takes the next bytes of the connection, and returns false if the connection must be closed.
 func (r *headerReader) read(b []byte) bool {
-	// Without the preface, net/http would fall back to HTTP/1, and the client would escape the limits of http1Conn.
+	// Without the preface, net/http would fall back to HTTP/1, on a connection that is accounted for as HTTP/2.
 	prefaceSize := min(len(b), len(r.preface))
 	if string(b[:prefaceSize]) != r.preface[:prefaceSize] {
 		return false
@@ -139,13 +139,13 @@ func (r *headerReader) endHeader() bool {
 	counts := r.request
 	r.request = headerCounts{}
 
-	// A single Trailer field can name thousands of fields, and net/http builds a map of them.
-	if r.decoder.Close() != nil || counts.trailers > maxHeaderFields {
+	if r.decoder.Close() != nil {
 		return false
 	}
 	if !counts.isRequest {
 		return true
 	}
+	// A single Trailer field can name many fields, and net/http builds a map of them.
 	return r.onRequest(counts.bytes + fieldMemory*counts.trailers)
 }
 

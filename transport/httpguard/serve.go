@@ -7,15 +7,23 @@ import (
 	"net"
 	"net/http"
 	"sync"
-	"sync/atomic"
 	"time"
+)
+
+const (
+	// maxHeaderFields limits the fields of a request header, as Apache and Envoy do by default. A limit on the bytes
+	// is not enough, because a field of 5 bytes takes more than 100 in the map that net/http builds.
+	maxHeaderFields = 100
+	// maxParsedFields is where net/http stops parsing. Its count includes Host, or the four pseudo-header fields of
+	// HTTP/2, and it counts announced trailers separately, so guardedHandler enforces the exact limit.
+	maxParsedFields = maxHeaderFields + 4
 )
 
 // Serve serves HTTP on a listener, with TLS and HTTP/2 if o has certificates. It returns the error of server.Serve.
 //
 // Serve limits the memory that net/http holds for a connection before and after a handler runs. To do so, it wraps the
-// server's Handler, ConnContext and ConnState, and sets its Protocols and HTTP2. Admit, AbortIfPaused and the other
-// functions that examine a request's connection work only under Serve.
+// server's Handler and ConnContext, and sets its Protocols, HTTP2 and MaxHeaderValueCount. Admit, AbortIfPaused and the
+// other functions that examine a request's connection work only under Serve.
 func Serve(server *http.Server, l *Listener, o SecureOptions) error {
 	// This package terminates TLS itself, so that it can inspect the plaintext before net/http does. To net/http,
 	// HTTP/2 therefore appears to be unencrypted.
@@ -23,6 +31,7 @@ func Serve(server *http.Server, l *Listener, o SecureOptions) error {
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(o.Certificates != nil)
 	server.HTTP2 = http2Config(l.limits, server.WriteTimeout)
+	server.MaxHeaderValueCount = maxParsedFields
 	server.DisableGeneralOptionsHandler = true // it would serve OPTIONS * outside all limits
 	server.Handler = guardedHandler{server.Handler}
 	trackConnections(server)
@@ -34,8 +43,7 @@ func Serve(server *http.Server, l *Listener, o SecureOptions) error {
 	})
 }
 
-// trackConnections extends the server's hooks, so that each request's context carries its connection's httpState,
-// and the count of header lines restarts between requests.
+// trackConnections extends the server's hook, so that each request's context carries its connection's httpState.
 func trackConnections(server *http.Server) {
 	connContext := server.ConnContext
 	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
@@ -43,16 +51,6 @@ func trackConnections(server *http.Server) {
 			ctx = connContext(ctx, c)
 		}
 		return context.WithValue(ctx, connKey{}, c.(httpConn).state())
-	}
-
-	connState := server.ConnState
-	server.ConnState = func(c net.Conn, state http.ConnState) {
-		if state == http.StateIdle { // the next bytes begin a new header
-			c.(httpConn).state().headerLines.Store(0)
-		}
-		if connState != nil {
-			connState(c, state)
-		}
 	}
 }
 
@@ -67,13 +65,26 @@ type httpState struct {
 	guard   Conn
 	tls     *tls.ConnectionState // nil without TLS
 	streams *streamAccount       // nil for HTTP/1
-	// headerLines counts the lines of the HTTP/1 header that is arriving. It is notInHeader during a request.
-	headerLines atomic.Int32
 }
 
 func (s *httpState) state() *httpState { return s }
 
 func (s *httpState) isHTTP2() bool { return s.tls != nil && s.tls.NegotiatedProtocol == "h2" }
+
+// http1Conn is the httpConn of HTTP/1.
+type http1Conn struct {
+	net.Conn
+	*httpState
+}
+
+// CloseWrite closes the sending side, which net/http does to finish a response before it has read the whole request.
+func (c *http1Conn) CloseWrite() error { return closeWrite(c.Conn) }
+
+// secureHTTP1Conn is an http1Conn with TLS.
+type secureHTTP1Conn struct{ *http1Conn }
+
+// ConnectionState tells net/http that the connection is encrypted, so that it accepts no HTTP/2 on it.
+func (c secureHTTP1Conn) ConnectionState() tls.ConnectionState { return *c.tls }
 
 // connKey is the context key of a request's *httpState.
 type connKey struct{}
@@ -123,7 +134,6 @@ type admittedKey struct{}
 // ServeHTTP implements http.Handler.
 func (h guardedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	state := r.Context().Value(connKey{}).(*httpState)
-	state.headerLines.Store(notInHeader)
 	r.TLS = state.tls // net/http has not run the handshake itself
 
 	if state.isHTTP2() {
@@ -136,21 +146,28 @@ func (h guardedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r = r.WithContext(context.WithValue(r.Context(), admittedKey{}, releasePending))
 	}
 
-	if len(r.Header)+len(r.Trailer) > maxHeaderFields {
-		rejectTooManyFields(w, r, state)
+	if countFields(r) > maxHeaderFields {
+		rejectTooManyFields(w, state)
 		return
 	}
 	h.next.ServeHTTP(w, r)
 }
 
+// countFields returns the number of a request's header fields and announced trailers.
+func countFields(r *http.Request) int {
+	fields := len(r.Trailer)
+	for _, values := range r.Header {
+		fields += len(values)
+	}
+	return fields
+}
+
 // rejectTooManyFields responds with 431, and closes the connection.
-func rejectTooManyFields(w http.ResponseWriter, r *http.Request, state *httpState) {
-	// A single Trailer field can name thousands of fields, which must not stay in memory while net/http waits for
-	// the rest of the body. Drop them, and end that wait with an immediate read deadline.
+func rejectTooManyFields(w http.ResponseWriter, state *httpState) {
+	// The fields must not stay in memory while net/http waits for the rest of the body.
 	if !state.isHTTP2() {
-		r.Trailer = nil
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now())
 	}
 	w.Header().Set("Connection", "close")
-	http.Error(w, tooManyFields, http.StatusRequestHeaderFieldsTooLarge)
+	http.Error(w, "431 Request Header Fields Too Large: send at most 100 fields", http.StatusRequestHeaderFieldsTooLarge)
 }

@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"log/slog"
 	"net"
@@ -65,8 +64,8 @@ func (p *securePort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/login" {
 			RequestConn(r.Context()).MarkAuthenticated()
 		}
-		body, _ := io.ReadAll(r.Body)
-		fmt.Fprint(w, crc32.ChecksumIEEE(body))
+		size, _ := io.Copy(io.Discard, r.Body)
+		fmt.Fprint(w, size)
 	})
 }
 
@@ -133,6 +132,7 @@ func TestHeaderFieldsAreLimited(t *testing.T) {
 	}{
 		"the most fields":            {headerWith(100) + "\r\n", []int{200}},
 		"one more":                   {headerWith(101) + "\r\n", []int{431}},
+		"one more of the same name":  {headerWith(0) + strings.Repeat("f:\r\n", 101) + "\r\n", []int{431}},
 		"an unfinished header":       {headerWith(400), []int{431}},
 		"one behind a request":       {complete + headerWith(400), []int{200, 431}},
 		"many announced trailers":    {headerWith(0) + "Transfer-Encoding: chunked\r\nTrailer: " + trailers + "\r\n\r\n", []int{431}},
@@ -147,7 +147,7 @@ func TestHeaderFieldsAreLimited(t *testing.T) {
 
 				in := bufio.NewReader(c)
 				for i, want := range test.want {
-					if got, _ := p.receive(in); got != want {
+					if got := p.receive(in); got != want {
 						t.Fatalf("response %d: got status %d, want %d", i, got, want)
 					}
 				}
@@ -157,38 +157,42 @@ func TestHeaderFieldsAreLimited(t *testing.T) {
 	}
 }
 
-func (p *securePort) receive(in *bufio.Reader) (status int, body string) {
+func (p *securePort) receive(in *bufio.Reader) (status int) {
 	p.t.Helper()
 	response, err := http.ReadResponse(in, nil)
 	p.must(err)
 	defer response.Body.Close()
-	text, _ := io.ReadAll(response.Body)
-	return response.StatusCode, string(text)
+	return response.StatusCode
 }
 
-// The limit of lines neither rejects nor changes a body, however the bytes of a pipeline arrive.
-func FuzzBodiesPassLineLimit(f *testing.F) {
-	f.Add("\n", uint16(20_000), uint16(4096))
-	f.Add("a\r\n\r\nb", uint16(300), uint16(7))
-	f.Add("x\n", uint16(101), uint16(65535))
-	f.Fuzz(func(t *testing.T, part string, times, writeSize uint16) {
-		withSecurePort(t, ConnLimits{MaxConns: 10}, func(t *testing.T, p *securePort) {
-			body := strings.Repeat(part[:min(len(part), 8)], int(times))
-			request := fmt.Sprintf("%sContent-Length: %d\r\n\r\n%s", headerWith(99), len(body), body)
-			c := p.dial()
-			go func() {
-				for piece := range slices.Chunk([]byte(request+request+request), int(writeSize)+16) {
-					_, _ = c.Write(piece)
-				}
-			}()
-
-			in := bufio.NewReader(c)
-			for range 3 {
-				if status, sum := p.receive(in); status != 200 || sum != fmt.Sprint(crc32.ChecksumIEEE([]byte(body))) {
-					t.Fatalf("got status %d and the checksum %s of another body", status, sum)
-				}
+func TestHTTP2HeaderFieldsAreLimited(t *testing.T) {
+	withSecurePort(t, ConnLimits{MaxConns: 10}, func(t *testing.T, p *securePort) {
+		transport := &http.Transport{
+			DialContext:        memnet.DialHTTP,
+			ForceAttemptHTTP2:  true,
+			DisableCompression: true,
+			TLSClientConfig:    &tls.Config{InsecureSkipVerify: true},
+		}
+		for _, test := range []struct{ fields, trailers, want int }{
+			{100, 0, 200}, {101, 0, 431}, {60, 60, 431}, {1, 200, 431},
+		} {
+			c, err := transport.NewClientConn(t.Context(), "https", p.listener.Addr().String())
+			p.must(err)
+			request, _ := http.NewRequest(http.MethodGet, "https://server/", nil)
+			request.Header = http.Header{"User-Agent": {"test"}, "F": make([]string, test.fields-1)}
+			request.Trailer = http.Header{}
+			for i := range test.trailers {
+				request.Trailer.Set(fmt.Sprint("T", i), "")
 			}
-		})
+
+			response, err := c.RoundTrip(request)
+			p.must(err)
+			response.Body.Close()
+			c.Close()
+			if response.StatusCode != test.want {
+				t.Errorf("%+v: got status %d", test, response.StatusCode)
+			}
+		}
 	})
 }
 
@@ -331,7 +335,7 @@ func TestRequestsThatBypassHandlerAreLimited(t *testing.T) {
 	}{
 		"valid":         {[]string{"te", "trailers", "trailer", "a,b"}, 1},
 		"malformed":     {append(slices.Repeat([]string{"a", ""}, 450), "te", "x"), 0},
-		"many trailers": {[]string{"trailer", strings.Repeat("a,", 200)}, 0},
+		"many trailers": {[]string{"trailer", strings.Repeat("a,", 600)}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSecurePort(t, ConnLimits{MaxConns: 10}, func(_ *testing.T, p *securePort) {
