@@ -8,7 +8,20 @@ import Provider from "oidc-provider";
 const [issuer, pageOrigin, pemFile] = process.argv.slice(2);
 let generation = 0;
 
-// All instances share the package's in-memory store, so refresh tokens survive a rotation.
+// Each instance of the provider would have a store of its own. They share this one, so refresh tokens survive a rotation.
+const stores = new Map();
+const adapter = (model) => {
+  const store = stores.getOrInsert(model, new Map());
+  return {
+    upsert: async (id, payload) => void store.set(id, payload),
+    find: async (id) => store.get(id),
+    findByUid: async (uid) => store.values().find((payload) => payload.uid === uid),
+    consume: async (id) => void (store.get(id).consumed = Math.floor(Date.now() / 1000)),
+    destroy: async (id) => void store.delete(id),
+    revokeByGrantId: async (grantId) => store.forEach((payload, id) => payload.grantId === grantId && store.delete(id)),
+  };
+};
+
 function withNewKey() {
   const key = generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" });
   const client = {
@@ -23,6 +36,7 @@ function withNewKey() {
     getResourceServerInfo: () => ({ audience: "holdfast", scope: "", accessTokenFormat: "jwt", accessTokenTTL: 10 }),
   };
   return new Provider(issuer, {
+    adapter,
     clients: [client],
     clientBasedCORS: (_, origin) => origin === pageOrigin,
     cookies: { keys: ["test"] },
