@@ -3,6 +3,7 @@ package simulation
 import (
 	"errors"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -42,9 +43,18 @@ func (w *world) runBackups() {
 func (w *world) probeBackup(failures int) {
 	w.findPointInTime(func(err error) {
 		w.backupErr = err
-		if err != nil {
-			w.after(hold.RetryAfter(failures+1), func() { w.probeBackup(failures + 1) })
+		if err == nil {
+			return
 		}
+
+		// The simulated operator may still be about to recover a partition. A backoff that has grown meanwhile would
+		// put the next attempt after the final checks.
+		hasNoReplica := func(c partition.Configuration) bool { return len(c.Replicas) == 0 }
+		if slices.ContainsFunc(w.raft.machine.Map().Partitions, hasNoReplica) {
+			w.after(hold.RetryAfter(1), func() { w.probeBackup(0) })
+			return
+		}
+		w.after(hold.RetryAfter(failures+1), func() { w.probeBackup(failures + 1) })
 	})
 }
 
