@@ -14,9 +14,12 @@ const (
 	// maxHeaderFields limits the fields of a request header, as Apache and Envoy do by default. A limit on the bytes
 	// is not enough, because a field of 5 bytes takes more than 100 in the map that net/http builds.
 	maxHeaderFields = 100
+	// maxCookies is how many cookies a browser keeps for a domain. Over HTTP/2 it sends each as a field of its own,
+	// and net/http joins them only after it has counted them.
+	maxCookies = 180
 	// maxParsedFields is where net/http stops parsing. Its count includes Host, or the four pseudo-header fields of
 	// HTTP/2, and it counts announced trailers separately, so guardedHandler enforces the exact limit.
-	maxParsedFields = maxHeaderFields + 4
+	maxParsedFields = maxHeaderFields + maxCookies + 4
 )
 
 // Serve serves HTTP on a listener, with TLS and HTTP/2 if o has certificates. It returns the error of server.Serve.

@@ -173,13 +173,16 @@ func TestHTTP2HeaderFieldsAreLimited(t *testing.T) {
 			DisableCompression: true,
 			TLSClientConfig:    &tls.Config{InsecureSkipVerify: true},
 		}
-		for _, test := range []struct{ fields, trailers, want int }{
-			{100, 0, 200}, {101, 0, 431}, {60, 60, 431}, {1, 200, 431},
+		for _, test := range []struct{ fields, trailers, cookies, want int }{
+			{100, 0, 0, 200}, {101, 0, 0, 431}, {60, 60, 0, 431}, {1, 200, 0, 431}, {20, 0, 180, 200},
 		} {
 			c, err := transport.NewClientConn(t.Context(), "https", p.listener.Addr().String())
 			p.must(err)
 			request, _ := http.NewRequest(http.MethodGet, "https://server/", nil)
 			request.Header = http.Header{"User-Agent": {"test"}, "F": make([]string, test.fields-1)}
+			for i := range test.cookies {
+				request.AddCookie(&http.Cookie{Name: fmt.Sprint("c", i), Value: "v"})
+			}
 			request.Trailer = http.Header{}
 			for i := range test.trailers {
 				request.Trailer.Set(fmt.Sprint("T", i), "")
