@@ -43,12 +43,12 @@ var workloads = map[string]Workload{
 	"txn-get":              {Title: "Transaction of 2 GETs, 2 partitions", IsTransaction: true, IsRead: true},
 	"txn-get-local":        {Title: "Transaction of 2 GETs, 1 partition", IsTransaction: true, IsRead: true, isLocal: true},
 	"set":                  {Title: "Redis SET", Pipeline: 1},
-	"set-16":               {Title: "SET, 16 per pipeline, standalone port", Pipeline: 16},
-	"set-16-cluster":       {Title: "SET, 16 per pipeline, cluster port", Pipeline: 16, isAtClusterPort: true},
+	"set-16":               {Title: "Pipelined SET, standalone port", Pipeline: 16},
+	"set-16-cluster":       {Title: "Pipelined SET, cluster port", Pipeline: 16, isAtClusterPort: true},
 	"set-16-ttl":           {Title: "Redis SET with a TTL, pipelines of 16", Pipeline: 16, hasTTL: true},
 	"redis-get":            {Title: "Redis GET", IsRead: true, Pipeline: 1},
-	"redis-get-16":         {Title: "GET, 16 per pipeline, standalone port", IsRead: true, Pipeline: 16},
-	"redis-get-16-cluster": {Title: "GET, 16 per pipeline, cluster port", IsRead: true, Pipeline: 16, isAtClusterPort: true},
+	"redis-get-16":         {Title: "Pipelined GET, standalone port", IsRead: true, Pipeline: 16},
+	"redis-get-16-cluster": {Title: "Pipelined GET, cluster port", IsRead: true, Pipeline: 16, isAtClusterPort: true},
 	"redis-get-16-ttl":     {Title: "Redis GET with a TTL, pipelines of 16", IsRead: true, Pipeline: 16, hasTTL: true},
 }
 
