@@ -5,8 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/partition"
@@ -28,7 +31,8 @@ func TestDifferencesAreNoticed(t *testing.T) {
 		"page: the sample is encoded as":      func(l *Logs) { l.Samples["page"][1]++ },
 		"receive snapshot":                    func(l *Logs) { l.Partitions[0].Chunks[0][1]++ },
 		"is decoded, and encoded again, as 0": func(l *Logs) { l.Messages["handshake"][0] = []byte{0, 0x91, 1} }, // a field was added
-		"its file has other locks": func(l *Logs) {
+		"its file has other locks":            func(l *Logs) { l.Partitions[0].File = withoutLocks(t, l.Partitions[0].File) },
+		"unknown bucket": func(l *Logs) {
 			l.Partitions[0].File = bytes.ReplaceAll(l.Partitions[0].File, []byte("twophase"), []byte("twophaze"))
 		},
 	} {
@@ -42,6 +46,29 @@ func TestDifferencesAreNoticed(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
+}
+
+// withoutLocks returns a partition's file without its locks and commit records.
+func withoutLocks(t *testing.T, file []byte) []byte {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "partition.db")
+	if err := os.WriteFile(path, file, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	db, err := bbolt.Open(path, 0o600, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = db.Update(func(tx *bbolt.Tx) error { return tx.DeleteBucket([]byte("twophase")) })
+	if err := errors.Join(err, db.Close()); err != nil {
+		t.Fatal(err)
+	}
+
+	changed, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return changed
 }
 
 func TestLogsWithoutEffectsAreRejected(t *testing.T) {
