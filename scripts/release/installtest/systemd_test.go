@@ -226,8 +226,12 @@ func checkRestrictions(t *testing.T, m machine) {
 func (s site) checkSystemCalls(t *testing.T, machines []machine) {
 	t.Helper()
 	run(t, s.admin.shell(`{ seq -f '{"key":"files/%g","value":"v"}' 5000; echo '{"end":true}'; } | holdfast import`))
+
+	// A node compacts only for an operator on its own machine.
+	token := strings.TrimSpace(run(t, s.admin.shell("holdfast token create --role operator")))
+	compact := "(umask 077; echo " + token + " >operator.token); holdfast compact --token-file operator.token"
 	for _, m := range machines {
-		run(t, m.shell("holdfast compact"))
+		run(t, m.shell(compact))
 		run(t, m.shell("sync; find /var/lib/holdfast/node -type f -exec dd if={} iflag=nocache count=0 status=none ';'"))
 	}
 
@@ -237,12 +241,12 @@ func (s site) checkSystemCalls(t *testing.T, machines []machine) {
 		REDISCLI_AUTH=$(holdfast token create --role scripts 2>/dev/null) redis-cli --tls --cacert .config/holdfast/shop/ca.crt \
 			-h 10.0.0.1 EVAL 'return redis.call("GET", KEYS[1])' 1 files/1`, "v"))
 	run(t, s.admin.shell(`
-		holdfast backup init backups; holdfast backup create backups
+		mkdir backups; holdfast backup init backups; holdfast backup create backups
 		holdfast delete --prefix files/ --yes
 		holdfast debug`))
 
 	for _, m := range machines {
-		run(t, m.shell("holdfast compact"))
+		run(t, m.shell(compact))
 		check(t, m.prints(restarts, "0 0"))
 	}
 }
