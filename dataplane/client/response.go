@@ -163,8 +163,8 @@ func parseRetryAfter(h http.Header) time.Duration {
 // tolerantJSON accepts what encoding/json accepts. Not looking for duplicate names is also faster.
 var tolerantJSON = json.JoinOptions(jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
 
-// decodeJSON decodes what a server has sent, about twice as fast as encoding/json. It ignores unknown fields,
-// but matches names exactly, so every field needs a tag.
+// decodeJSON decodes what a server has sent, without the separate pass in which encoding/json validates it. It ignores
+// unknown fields, but matches names exactly, so every field needs a tag.
 func decodeJSON(data []byte, out any) error { return json.Unmarshal(data, out, tolerantJSON) }
 
 // doJSON makes a request and decodes the response.
