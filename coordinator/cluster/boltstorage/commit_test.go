@@ -2,6 +2,8 @@ package boltstorage
 
 import (
 	"fmt"
+	"maps"
+	"math/rand/v2"
 	"os"
 	"strings"
 	"sync"
@@ -166,5 +168,51 @@ func TestDroppedSpaceIsReused(t *testing.T) {
 		if sizes[moves-1] > sizes[0]+partitionBytes/2 {
 			t.Errorf("values of %d bytes: the file has grown with each move: %v", valueBytes, sizes)
 		}
+	}
+}
+
+// bbolt stores a small bucket inside its parent, and a large one in pages of its own. Drop moves both kinds, and later
+// writes free several of them in one transaction.
+func TestDropsKeepOtherData(t *testing.T) {
+	t.Parallel()
+	random := rand.New(rand.NewPCG(1, 2))
+	dir := t.TempDir()
+	s := open(t, dir)
+	sizes := map[string]map[string]int{"partition-0": {}, "partition-1": {}, "partition-2": {}}
+
+	for step := range 300 {
+		partition := fmt.Sprint("partition-", random.IntN(len(sizes)))
+		switch draw := random.IntN(20); {
+		case draw == 0:
+			s.Close()
+			s = open(t, dir)
+		case draw < 8:
+			if err := s.Drop(partition); err != nil {
+				t.Fatalf("step %d: %v", step, err)
+			}
+			clear(sizes[partition])
+		default:
+			key := fmt.Sprint(random.IntN(10))
+			size := []int{0, 10, 5000, 600_000}[random.IntN(4)]
+			put(t, s, partition, key, make([]byte, size))
+			sizes[partition][key] = size
+		}
+
+		for name, want := range sizes {
+			got := map[string]int{}
+			err := s.Scan(name, "", func(key string, value []byte) bool {
+				got[key] = len(value)
+				return true
+			})
+			if err != nil || !maps.Equal(got, want) {
+				t.Fatalf("step %d: %s has the sizes %v and the error %v, want %v", step, name, got, err, want)
+			}
+		}
+		_ = s.db.View(func(tx *bbolt.Tx) error {
+			for err := range tx.Check() {
+				t.Errorf("step %d: %v", step, err)
+			}
+			return nil
+		})
 	}
 }
