@@ -155,7 +155,8 @@ func (o *observation) run(ctx context.Context, dir string) error {
 		Start: time.Now(), History: recorder, Pause: o.flags.Pause,
 	}
 	seed := mathrand.Uint64()
-	fmt.Fprintf(o.out, "For %v, clients use the keys under %q. Kill, pause, disconnect and restart servers now.\n", o.flags.Duration, o.prefix)
+	fmt.Fprintf(o.out, "For %v, clients use the keys under %q. Kill, pause, disconnect and restart servers now.\n",
+		o.flags.Duration, o.prefix)
 
 	lasting := context.WithoutCancel(ctx)
 	stopProbing := o.target.startProbing(lasting)
@@ -270,7 +271,8 @@ func (o *observation) printAvailability(operations []history.Operation) {
 	fmt.Fprintf(o.out, "\nAcknowledged writes: %d\n", history.Summarize(operations, reason).Acknowledged)
 	fmt.Fprintf(o.out, "Times that a server stopped responding: %d\n", o.target.failures.Load())
 	if longest := longestRefusal(operations); longest.length() >= minRefusal {
-		fmt.Fprintf(o.out, "Longest outage: some keys took no writes for %.1f s, from %.1f s on\n", longest.length().Seconds(), longest.start.Seconds())
+		fmt.Fprintf(o.out, "Longest outage: some keys took no writes for %.1f s, from %.1f s on\n",
+			longest.length().Seconds(), longest.start.Seconds())
 	} else {
 		fmt.Fprintf(o.out, "Longest outage: less than %v\n", minRefusal)
 	}
