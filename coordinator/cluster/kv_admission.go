@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 )
@@ -45,7 +46,7 @@ type admission struct {
 
 	mu      sync.Mutex
 	windows map[NodeID]*window
-	waiting []*ticket // those for this server's Storage, and then the others in the order of arrival
+	waiting []*ticket // ordered by queuedAt
 }
 
 func newAdmission(self NodeID) *admission {
@@ -102,27 +103,32 @@ func resultOfWrite(isUnchanged bool, err error, hasTimedOut bool) writeResult {
 type ticket struct {
 	servers  []NodeID // those whose window the write waits for, or still occupies
 	cost     int
-	minLimit int // the limit of a window without recent writes
+	minLimit int       // the limit of a window without recent writes
+	queuedAt time.Time // zero for a write that has begun, which goes before those that have not
 	admitted chan struct{}
 }
 
 // admit waits until this server and the given ones have room for a change. The caller must release the ticket.
-func (a *admission) admit(ctx context.Context, m *Map, servers []NodeID, change *Change) (*ticket, error) {
+//
+// Writes are admitted in the order in which they reached the primary, at queuedAt. In the order of these calls, a write
+// that has waited for the turn of its partition would pass through the whole queue once more for each write before it,
+// and be rejected although the average wait is a third of maxQueueTime.
+func (a *admission) admit(
+	ctx context.Context, m *Map, servers []NodeID, change *Change, queuedAt time.Time,
+) (*ticket, error) {
 	t := &ticket{
 		servers:  servers,
 		cost:     1 + len(change.Value)/bytesPerCost,
 		minLimit: max(2, initialWrites/len(m.Nodes)),
+		queuedAt: queuedAt,
 		admitted: make(chan struct{}),
 	}
 
 	a.mu.Lock()
 	isAdmitted := a.tryAdmit(t, time.Now())
-	switch {
-	case isAdmitted:
-	case slices.Contains(servers, a.self): // the write has begun, so it goes before those that have not
-		a.waiting = slices.Insert(a.waiting, 0, t)
-	default:
-		a.waiting = append(a.waiting, t)
+	if !isAdmitted {
+		firstYounger := sort.Search(len(a.waiting), func(i int) bool { return a.waiting[i].queuedAt.After(queuedAt) })
+		a.waiting = slices.Insert(a.waiting, firstYounger, t)
 	}
 	a.mu.Unlock()
 	if isAdmitted {

@@ -121,6 +121,51 @@ func TestSaturatedStorageLooksHealthy(t *testing.T) {
 	}
 }
 
+func TestWriteKeepsItsPlaceWhileItsPartitionIsBusy(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newKVCluster(t, 3, partition.Settings{Partitions: 256, ReplicationFactor: 3})
+		for _, s := range w.all() {
+			commitSerially(w, s, 40*time.Millisecond)
+		}
+
+		// The second key shares the partition of the first, and each later one has a partition of its own.
+		primary := w.any()
+		var keys []string
+		isTaken := map[cluster.PartitionID]bool{}
+		for i := 0; len(keys) < 80; i++ {
+			key := fmt.Sprint("{", i, "}")
+			p, err := primary.GetPartition(key)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if primary.IsPrimary(p) && !isTaken[p.Number] {
+				isTaken[p.Number] = true
+				keys = append(keys, key)
+			}
+		}
+		second := keys[0] + "second"
+		keys = slices.Insert(keys, 1, second)
+
+		finished := make(chan string, len(keys))
+		for _, key := range keys {
+			go func() {
+				if err := primary.Put(t.Context(), key, []byte("value")); err != nil {
+					t.Errorf("put %s: %v", key, err)
+				}
+				finished <- key
+			}()
+			w.sleep(time.Millisecond)
+		}
+
+		for place := range keys {
+			if key := <-finished; key == second && place > len(keys)/2 {
+				t.Errorf("the second write has finished after %d others, want it among the first half", place)
+			}
+		}
+	})
+}
+
 // A Storage that is slow to reply, but takes many writes at once, is not saturated.
 func TestConcurrentStorageIsNotThrottled(t *testing.T) {
 	t.Parallel()
