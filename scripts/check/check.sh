@@ -14,6 +14,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 work=$(mktemp -d)
 source scripts/release/releases.sh
+source scripts/check/logged.sh
 source scripts/check/stages.sh
 progress= # the process that shows the progress of a step
 trap '[[ -z "$background$progress" ]] || kill -- ${background:+"-$background"} $progress 2>/dev/null || true; rm -rf "$work"' EXIT
@@ -66,7 +67,7 @@ step() {
   : >"$work/progress" >"$work/held"
   show_progress "$line" &
   progress=$!
-  "$@" 2>&1 | show_failures || status=$?
+  logged test "$@" 2>&1 | show_failures || status=$?
   kill "$progress"
   wait "$progress" 2>/dev/null || true
   progress=

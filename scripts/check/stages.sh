@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Runs the stages of a check. Source this file in the repository's root, with set -euo pipefail and with $work set to
-# an empty directory.
+# Runs the stages of a check. Source this file in the repository's root after logged.sh, with set -euo pipefail and
+# with $work set to an empty directory.
 #
 # A check is a function that does nothing but call `stage NAME COMMAND...` for each of its stages. run_check runs all
 # of them, even after a failure, and ends with a table of their times and results. A failed stage keeps its log in
@@ -28,22 +28,28 @@ validate_stages() {
   done
 }
 
-# stage NAME COMMAND... runs a stage and records its result. The command appends whatever it cannot run on this
-# machine to the file $SKIPPED, which fails the stage if CI is set.
+# without_skips FILE COMMAND... runs a command, which appends whatever it cannot run on this machine to the file
+# $SKIPPED. That is a failure if CI is set.
+without_skips() {
+  local skipped=$1 status=0
+  shift
+  SKIPPED=$skipped "$@" || status=$?
+  if [[ -s "$skipped" && -n "${CI:-}" ]]; then
+    echo "Nothing may be skipped in CI and at night, but this stage has skipped:"
+    sort -u "$skipped"
+    return 1
+  fi
+  return "$status"
+}
+
+# stage NAME COMMAND... runs a stage and records its result.
 stage() {
   local name=$1 began=$SECONDS result=passed
-  local log=$logs/$name.log skipped=$work/$name.skipped
   shift
   [[ " $selected " == *" $name "* ]] || return 0
 
   echo "== $name"
-  SKIPPED=$skipped "$@" </dev/null 2>&1 | tee "$log" || result=FAILED
-  if [[ -s "$skipped" && -n "${CI:-}" ]]; then
-    { echo "Nothing may be skipped in CI and at night, but this stage has skipped:" && sort -u "$skipped"; } | tee -a "$log"
-    result=FAILED
-  fi
-
-  [[ $result == FAILED ]] || rm "$log"
+  logged "$check/$name" without_skips "$work/$name.skipped" "$@" </dev/null || result=FAILED
   echo "== $name $result after $((SECONDS - began)) s"
   echo "$name $((SECONDS - began)) $result" >>"$results"
 }
@@ -69,7 +75,7 @@ await_background() {
 # run_check CHECK [VARIABLE=VALUE...] runs a check, and fails unless all its selected stages have passed. The
 # variables become part of the command that repeats a stage. The results remain in bin/logs/CHECK/results.
 run_check() {
-  local logs=bin/logs/$1 selected name
+  local check=$1 logs=bin/logs/$1 selected name
   selected=${STAGES:-$(list_stages "$1" | paste -s -d ' ' -)}
   unset STAGES MAKEFLAGS # they must not reach the checks that a stage may run
   mkdir -p "$logs"
@@ -87,8 +93,8 @@ run_check() {
 
   # The causes are repeated here because CI may keep only the end of the output.
   for name in $failed; do
-    printf '\n== the end of %s\n' "$logs/$name.log"
-    tail -n 80 "$logs/$name.log" || true
+    printf '\n== the end of %s\n' "$(log_of "$check/$name")"
+    tail -n 80 "$(log_of "$check/$name")" || true
   done
 
   printf '\n%-22s %7s  %s\n' stage time result
@@ -96,7 +102,8 @@ run_check() {
     awk '{ printf "%-22s %4d:%02d  %s\n", $1, $2 / 60, $2 % 60, $3 }'
   find "$work" -name '*.skipped' -exec cat {} + | sort -u | awk 'NR == 1 { print "\nSkipped:" } { print "- " $0 }'
   for name in $failed; do
-    printf '\n%s failed. Its log is %s, and this command repeats it:\n    make %s STAGES=%s\n' "$name" "$logs/$name.log" "$*" "$name"
+    printf '\n%s failed. Its log is %s, and this command repeats it:\n    make %s STAGES=%s\n' \
+      "$name" "$(log_of "$check/$name")" "$*" "$name"
   done
   [[ -z "$failed" ]]
 }

@@ -14,11 +14,12 @@ import (
 const releaseRepository = `
 	mkdir -p scripts/{check,release} bin cmd/holdfast dataplane "$ARCHIVES"
 	cp "$SCRIPTS"/release/{release,releases,version}.sh scripts/release
-	cp "$SCRIPTS"/check/stages.sh scripts/check
+	cp "$SCRIPTS"/check/{logged,stages}.sh scripts/check
 	cat >scripts/check/check.sh <<-'END'
 		#!/usr/bin/env bash
 		set -euo pipefail
 		work=$(mktemp -d)
+		source scripts/check/logged.sh
 		source scripts/check/stages.sh
 		run() { echo "<$1>"; [[ $1 != "${BROKEN:-}" ]]; }
 		prerelease() { stage install run install; stage chart run chart; }

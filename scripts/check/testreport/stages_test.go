@@ -3,22 +3,57 @@ package main
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 )
 
-func TestStagesContinueAndReport(t *testing.T) {
-	t.Parallel()
-	functions, err := os.ReadFile("../stages.sh")
+// runScript runs a script in dir, with the functions of logged.sh and stages.sh.
+func runScript(t *testing.T, dir, script string, env ...string) ([]byte, error) {
+	t.Helper()
+	functions, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)
 	}
 
+	script = `source "$functions/logged.sh"; source "$functions/stages.sh"` + "\n" + script
+	cmd := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", script)
+	cmd.Dir = dir
+	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "work=" + t.TempDir(), "functions=" + functions}, env...)
+	return cmd.CombinedOutput()
+}
+
+func TestFailureOutlastsLaterRuns(t *testing.T) {
+	t.Parallel()
+	const check = `
+		search() { echo "seed $SEED"; [[ $SEED == 3 ]]; }
+		nightly() { stage simulation logged simulate search; }
+		run_check nightly`
+	dir := t.TempDir()
+
+	for _, seed := range []string{"1", "2", "3"} {
+		out, err := runScript(t, dir, check, "SEED="+seed)
+		if passes := seed == "3"; (err == nil) != passes {
+			t.Fatalf("seed %s: got %v, want it to pass: %v\n%s", seed, err, passes, out)
+		}
+	}
+
+	kept, err := runScript(t, dir, `find bin/logs -name '*.log' -exec tail -qn 1 {} + | sort`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := "seed 1\nseed 2\n"; string(kept) != want {
+		t.Errorf("the logs end with %q, want %q", kept, want)
+	}
+}
+
+func TestStagesContinueAndReport(t *testing.T) {
+	t.Parallel()
 	const check = `
 		hidden() {
 			stage lint sh -c 'echo unused; exit 1'
-			[[ -z "${DIES:-}" || ! -e bin/logs/nightly/lint.log ]] || exit
+			[[ -z "${DIES:-}" || ! -e $(log_of nightly/lint) ]] || exit
 			stage rules true
 		}
 		nightly() {
@@ -27,7 +62,7 @@ func TestStagesContinueAndReport(t *testing.T) {
 			stage power sh -c 'echo "power (needs root)" >>$SKIPPED'
 			stage last true
 		}
-		trap 'echo logs: $(cat bin/logs/nightly/*.log).' EXIT
+		trap 'echo logs: $(tail -qn +2 bin/logs/nightly/*.log).' EXIT
 		validate_stages nightly ${STAGES:-}
 		run_check nightly ROTATION=4`
 	times := regexp.MustCompile(` +\d+:\d\d +`)
@@ -39,7 +74,7 @@ func TestStagesContinueAndReport(t *testing.T) {
 	}{
 		{want: []string{
 			"lint FAILED\nrules passed\nchaos FAILED\npower passed\nlast passed\nall FAILED\n",
-			"lint.log\nunused\n", "make nightly ROTATION=4 STAGES=chaos\n", "logs: lost unused.",
+			"exit 1\nunused\n", "make nightly ROTATION=4 STAGES=chaos\n", "logs: lost unused.",
 		}},
 		{env: []string{"STAGES=rules power"}, passes: true, want: []string{"result\nrules passed\npower passed\nall passed", "- power (needs root)"}},
 		{env: []string{"STAGES=lint"}, want: []string{"result\nlint FAILED\nall FAILED"}},
@@ -47,11 +82,7 @@ func TestStagesContinueAndReport(t *testing.T) {
 		{env: []string{"DIES=1"}, want: []string{"rules FAILED\n"}},
 		{env: []string{"STAGES=last rule"}, want: []string{`no stage "rule"; want some of: lint rules chaos power last`}},
 	} {
-		cmd := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", string(functions)+check)
-		cmd.Dir = t.TempDir()
-		cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "work=" + t.TempDir()}, c.env...)
-
-		out, err := cmd.CombinedOutput()
+		out, err := runScript(t, t.TempDir(), check, c.env...)
 		if (err == nil) != c.passes {
 			t.Errorf("%v: got %v, want it to pass: %v\n%s", c.env, err, c.passes, out)
 		}
