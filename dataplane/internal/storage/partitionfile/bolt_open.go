@@ -54,11 +54,11 @@ func openBolt(path string, mapSize int) (db *bbolt.DB, handle *os.File, err erro
 		PageSize:        NewFilePageSize, // an existing file keeps its own
 		NoStatistics:    true,
 		OpenFile: func(name string, flag int, mode os.FileMode) (_ *os.File, err error) {
-			if handle, err = os.OpenFile(name, flag, mode); err == nil {
-				disk.ExpectRandomReads(handle)
-				loadFreelist(handle)
+			if handle, err = os.OpenFile(name, flag, mode); err != nil {
+				return nil, err
 			}
-			return handle, err
+			disk.ExpectRandomReads(handle)
+			return handle, loadFreelist(handle)
 		},
 	})
 	if err != nil {
@@ -71,12 +71,16 @@ func openBolt(path string, mapSize int) (db *bbolt.DB, handle *os.File, err erro
 }
 
 // loadFreelist brings the newest freelist into the page cache with one request. Otherwise bbolt.Open would take a page
-// fault for each 2 MiB of free space. Errors are ignored, because bbolt reports any damage.
-func loadFreelist(file *os.File) {
+// fault for each 2 MiB of free space. It fails only for a count that would make bbolt run out of memory, because
+// other damage to the list leaves the file readable.
+func loadFreelist(file *os.File) error {
 	if pageSize, found := recordedPageSize(file); found {
 		r := pageReader{file: file, pageSize: pageSize}
-		_, _ = r.readNewestFreelist()
+		if _, err := r.readNewestFreelist(); errors.Is(err, errFreelistExceedsFile) {
+			return errFreelistExceedsFile
+		}
 	}
+	return nil
 }
 
 // classifyOpenError marks an error of opening a file with disk.ErrCorrupt if the file's content is the

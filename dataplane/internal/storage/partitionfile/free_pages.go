@@ -20,29 +20,39 @@ func (t *mappedTx) loadFreePages() {
 		return
 	}
 
-	pageCount := uint64(len(t.data) / t.file.pageSize)
+	pageCount := len(t.data) / t.file.pageSize
 	free := &freePages{txID: t.committedID, bits: make([]byte, pageCount/8+1)}
-	for _, id := range t.freeIDs(pageCount) {
-		free.bits[id/8] |= 1 << (id % 8)
+
+	// A malformed list hides no key, so it must not stop the reads of what may be the last copy.
+	if list, err := t.freelist(); err == nil {
+		for _, id := range list.ids {
+			free.bits[id/8] |= 1 << (id % 8)
+		}
 	}
 	t.free = free
 	t.file.free.Store(free)
 }
 
-// freeIDs returns the content of the freelist. It returns nothing for a malformed list, which the scrub reports. Such
-// damage hides no key, so it must not stop the reads of what may be the last copy.
-func (t *mappedTx) freeIDs(pageCount uint64) []uint64 {
+// verifyFreelist must precede a commit, because bbolt trusts the freelist. It would write to any page that the list
+// names, even twice or far beyond the end of the file, and would free whichever pages the list's header names.
+//
+// A flipped bit that leaves the list in order can still name a page in use, and only a walk through all pages could
+// tell. Reads refuse that page while it is listed, and later find that it is not the page that its parent names.
+func (t *mappedTx) verifyFreelist() {
+	_, err := t.freelist()
+	must(err)
+}
+
+// freelist loads and decodes the freelist.
+func (t *mappedTx) freelist() (*freelist, error) {
 	size := t.file.pageSize
+	pageCount := uint64(len(t.data) / size)
 	rest := t.data[int(t.freelistID)*size:]
 	p := decodePage(t.load(rest[:size]))
-	if p.checkHeader(t.freelistID, pageCount) != nil {
-		return nil
+	if err := p.checkHeader(t.freelistID, pageCount); err != nil {
+		return nil, err
 	}
 
 	p.b = t.load(rest[:int(p.overflow()+1)*size])
-	list, err := decodeFreelist(p, pageCount)
-	if err != nil {
-		return nil
-	}
-	return list.ids
+	return decodeFreelist(p, pageCount)
 }

@@ -159,12 +159,6 @@ func (t *mappedTx) values() *cursor {
 // meta returns the meta record.
 func (t *mappedTx) meta() (Meta, error) { return decodeMeta(t.requiredCursor(metaBucket).Get(metaKey)) }
 
-// loadFreelistHeader loads the first page of the freelist, which the commit of a write transaction reads.
-func (t *mappedTx) loadFreelistHeader() {
-	size := t.file.pageSize
-	t.load(t.data[int(t.freelistID)*size:][:size])
-}
-
 // prefetch runs a read up to its first page that is not cached, and asks the system to fetch that page. It ignores
 // errors, because the caller repeats the read later and meets them again.
 func (t *mappedTx) prefetch(read func()) {

@@ -2,8 +2,12 @@ package partitionfile
 
 import (
 	"encoding/binary"
+	"errors"
+	"fmt"
 	"hash/fnv"
 	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
 // boltMeta is the content of a meta page.
@@ -51,6 +55,8 @@ func freelistOf(meta []byte) uint64 { return binary.NativeEndian.Uint64(meta[pag
 // freelist holds the sorted IDs of the free pages. A nil freelist is empty.
 type freelist struct{ ids []uint64 }
 
+var errFreelistExceedsFile = errors.New("the freelist counts more pages than the file has")
+
 // readFreelist reads the freelist that begins at a page.
 func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 	p, err := r.readPage(id, 0 /* level */)
@@ -71,11 +77,21 @@ func decodeFreelist(p page, pageCount uint64) (*freelist, error) {
 	b := p.b[pageHeaderSize:]
 	count := p.count
 	if count == longFreelist {
-		count = int(min(binary.NativeEndian.Uint64(b), uint64(len(p.b)))) // a corrupt count must not overflow below
+		long := binary.NativeEndian.Uint64(b)
+		if long >= pageCount {
+			return nil, fmt.Errorf("%w: page %d: %w", disk.ErrCorrupt, id, errFreelistExceedsFile)
+		}
+		count = int(long)
 		b = b[8:]
 	}
 	if count*8 > len(b) {
 		return nil, corruptPage(id, "it is too small for a freelist of %d pages", count)
+	}
+
+	// bbolt sizes the list before it takes the list's own pages out of it, and allows for a long count.
+	pages := int(p.overflow()) + 1
+	if largest := pageHeaderSize + 8*(count+pages+1); largest < len(p.b)-len(p.b)/pages {
+		return nil, corruptPage(id, "its %d pages are too many for a freelist of %d pages", pages, count)
 	}
 
 	free := &freelist{ids: make([]uint64, count)}

@@ -125,7 +125,7 @@ func (f *File) update(write func(tx *mappedTx) error) error {
 			return err
 		}
 		tx = mapped.bolt
-		mapped.loadFreelistHeader()
+		mapped.verifyFreelist()
 		mapped.readRoots() // the commit would copy a wrong root even of a bucket that it does not change
 		return write(mapped)
 	})
