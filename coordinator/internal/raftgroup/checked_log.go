@@ -2,6 +2,7 @@ package raftgroup
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,6 +11,7 @@ import (
 	"strconv"
 	"sync"
 	"time"
+	"unsafe"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/hashicorp/raft"
@@ -83,6 +85,50 @@ func (s *checkedLog) verify(snapshotIndex uint64) (state.RaftPosition, error) {
 		}
 	}
 	return s.position(lastIndex)
+}
+
+// entriesBucket is where raftboltdb stores the entries, by their big-endian index.
+const entriesBucket = "logs"
+
+// verifyNoEntryIsFreed fails if the search for an entry of a verified raft.db ends in a free page. A flipped bit in a
+// page ID can lead there, and that page may contain entries that a new leader has replaced, with valid checksums. The
+// entries before the snapshot count too, because a leader sends them to its followers.
+//
+// bbolt's own Tx.Check would notice that, but runs on a goroutine on which a damaged page crashes the process.
+func verifyNoEntryIsFreed(path string) error {
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, ReadOnly: true, PreLoadFreelist: true})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = db.Close() }() // nothing was written
+
+	return db.View(func(tx *bbolt.Tx) error {
+		entries := tx.Bucket([]byte(entriesBucket))
+		if entries.Root() == 0 {
+			return nil // a small bucket has no pages of its own
+		}
+
+		first, _ := entries.Cursor().First()
+		last, _ := entries.Cursor().Last()
+		file := db.Info()
+		for index := binary.BigEndian.Uint64(first); index <= binary.BigEndian.Uint64(last); index++ {
+			stored := entries.Get(binary.BigEndian.AppendUint64(nil, index))
+			if len(stored) == 0 {
+				continue
+			}
+
+			// A value points into the memory map of the file, so its address reveals its page.
+			id := int(uintptr(unsafe.Pointer(&stored[0]))-file.Data) / file.PageSize
+			page, err := tx.Page(id)
+			if err != nil {
+				return err
+			}
+			if page == nil || page.Type == "free" {
+				return fmt.Errorf("entry %d is in page %d, which is not in use", index, id)
+			}
+		}
+		return nil
+	})
 }
 
 // checkReaches returns the log's last index, or an error if the log lacks the wanted entry or ends before it.

@@ -109,7 +109,14 @@ func (f *raftFiles) verifyReadOnly(dir string) error {
 		}
 		return errDamaged(path, err)
 	}
-	return errors.Join(f.verify(dir), f.log.Close())
+	if err := errors.Join(f.verify(dir), f.log.Close()); err != nil {
+		return err
+	}
+
+	if err := guardFile(func() error { return verifyNoEntryIsFreed(path) }); err != nil {
+		return errDamaged(path, err)
+	}
+	return nil
 }
 
 func isEmptyFile(path string) bool {

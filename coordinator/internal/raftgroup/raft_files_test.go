@@ -3,6 +3,7 @@ package raftgroup
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 )
@@ -225,6 +227,59 @@ func TestEveryDamageOfEveryFile(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A flipped bit in a page ID can lead to a free page with entries that a new leader has replaced, whose indexes and
+// checksums are valid.
+func TestReplacedEntriesNeverReturn(t *testing.T) {
+	t.Parallel()
+	pageSize := os.Getpagesize()
+	last := uint64(pageSize / 16) // the entries fill several leaves below one branch
+
+	dir := t.TempDir()
+	must(t, withStore(dir, func(s testStore) error { return s.appendEntries(1, 1, 4*last) }))
+	before := readImage(t, dir)[raftFile]
+	oldRoot, _ := findPages(t, dir)
+
+	must(t, withStore(dir, func(s testStore) error {
+		return errors.Join(s.log.DeleteRange(1, 4*last), s.appendEntries(2, 1, last))
+	}))
+	files := readImage(t, dir)
+	root, free := findPages(t, dir)
+
+	// Which freed pages survive is a matter of chance, so put the old first leaf on one. A page begins with its own ID.
+	const firstChildAt = 24 // the position of the first child's ID in a branch
+	oldLeaf := int(binary.NativeEndian.Uint64(before[oldRoot*pageSize+firstChildAt:]))
+	copy(files[raftFile][free*pageSize:], before[oldLeaf*pageSize:][:pageSize])
+	binary.NativeEndian.PutUint64(files[raftFile][free*pageSize:], uint64(free))
+	_, err := files.load(t)
+	must(t, err)
+
+	binary.NativeEndian.PutUint64(files[raftFile][root*pageSize+firstChildAt:], uint64(free))
+	if got, err := files.load(t); !errors.Is(err, ErrDataDirDamaged) {
+		t.Errorf("got error %v and\n%.300s\nwant damage to be reported", err, got)
+	}
+}
+
+// findPages returns the IDs of two pages of raft.db: the root of the entries, and a free page that the next commits
+// are unlikely to use.
+func findPages(t *testing.T, dir string) (root, free int) {
+	t.Helper()
+	db, err := bbolt.Open(filepath.Join(dir, raftFile), 0o600, &bbolt.Options{ReadOnly: true, PreLoadFreelist: true})
+	must(t, err)
+	defer db.Close()
+
+	var all []int
+	must(t, db.View(func(tx *bbolt.Tx) error {
+		root = int(tx.Bucket([]byte(entriesBucket)).Root())
+		for id := range int(tx.Size()) / db.Info().PageSize {
+			if page, _ := tx.Page(id); page.Type == "free" {
+				all = append(all, id)
+			}
+		}
+		return nil
+	}))
+	return root, all[len(all)/2]
 }
 
 // After each write, each file is replaced by each of its older versions.
