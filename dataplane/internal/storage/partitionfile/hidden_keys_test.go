@@ -267,6 +267,7 @@ func TestCorruptNameHidesNoBucket(t *testing.T) {
 // verifyEveryPage applies the checks of reads and of writes to all pages in use.
 func verifyEveryPage(f *File) error {
 	return f.view(ForMaintenance, func(tx *mappedTx) error {
+		tx.verifyFreelist()
 		tx.values().First()
 		for _, name := range append(bucketNames[:], metaBucket) {
 			c := tx.cursor(name)
