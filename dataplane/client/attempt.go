@@ -32,7 +32,7 @@ func (c *Client) tryOnce(ctx context.Context, at *attempt) (*response, *Error) {
 	op := at.op
 	resp, err := c.send(ctx, at)
 	if err != nil {
-		c.recordHealth(ctx, at, nil)
+		c.recordHealth(ctx, at, nil, err)
 		e := &Error{Operation: op.name, Key: op.key, Cause: err, Kind: op.kindWithoutResponse(), retryable: true}
 		if errors.Is(err, errNotSent) {
 			e.Kind = op.kindNotApplied()
@@ -40,7 +40,7 @@ func (c *Client) tryOnce(ctx context.Context, at *attempt) (*response, *Error) {
 		return nil, e
 	}
 
-	c.recordHealth(ctx, at, resp)
+	c.recordHealth(ctx, at, resp, nil)
 	failure := op.classify(resp)
 	if failure == nil {
 		return resp, nil
@@ -51,14 +51,14 @@ func (c *Client) tryOnce(ctx context.Context, at *attempt) (*response, *Error) {
 	return nil, failure
 }
 
-// recordHealth tells the server list whether to avoid the attempt's server. resp is nil if no response came.
-func (c *Client) recordHealth(ctx context.Context, at *attempt, resp *response) {
+// recordHealth tells the server list whether to avoid the attempt's server. It takes the results of send.
+func (c *Client) recordHealth(ctx context.Context, at *attempt, resp *response, err error) {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return // the caller gave up, which says nothing about the server
 	}
 
 	if resp != nil || ctx.Err() == nil { // a short deadline does not make a server silent
-		c.router.noteResponse(at.server, resp != nil)
+		c.router.noteResponse(at.server, resp != nil || isHandshakeRefused(err))
 	}
 
 	// A request that arrives while a node closes its port gets no response, so switch to another node early.

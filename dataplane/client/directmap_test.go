@@ -2,7 +2,11 @@ package client_test
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -11,6 +15,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func TestDirectRoutingIgnoresOlderMap(t *testing.T) {
@@ -445,4 +450,52 @@ func TestStandInsServeUntilConfiguredAddressResponds(t *testing.T) {
 			t.Error("the old cluster has acknowledged a write 30 s after the address was taken over")
 		}
 	})
+}
+
+// The address of the configured node is taken over by a restored cluster whose certificates the client cannot use.
+func TestStandInsEndWhenHandshakeIsRefused(t *testing.T) {
+	t.Parallel()
+	for name, refusal := range map[string]error{
+		"another CA":           &tls.CertificateVerificationError{Err: x509.UnknownAuthorityError{}},
+		"rejected certificate": &net.OpError{Op: "remote error", Err: errors.New("tls: bad certificate")},
+		"no TLS":               tls.RecordHeaderError{RecordHeader: [5]byte([]byte("HTTP/"))},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				old := newFakeCluster(t, "n1", "n2", "n3")
+				var isTakenOver atomic.Bool
+				transport := &http.Transport{DisableKeepAlives: true}
+				transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+					if isTakenOver.Load() && "http://"+addr == old.urls["n3"] {
+						return nil, refusal
+					}
+					return memnet.DialHTTP(ctx, network, addr)
+				}
+
+				c, err := client.New(client.Config{Servers: []string{old.urls["n3"]}, Routing: client.Direct, Transport: transport})
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer c.Close()
+				if _, err := c.Put(t.Context(), "k", nil); err != nil {
+					t.Fatal(err)
+				}
+
+				isTakenOver.Store(true)
+				pass(30 * time.Second)
+				if _, err := c.Put(t.Context(), "k", nil); err == nil {
+					t.Error("the old cluster has acknowledged a write 30 s after the address was taken over")
+				}
+
+				before := old.keyRequestCount()
+				for range c.Watch(t.Context(), "") {
+					break
+				}
+				if old.keyRequestCount() != before {
+					t.Error("a watch has gone to the old cluster")
+				}
+			})
+		})
+	}
 }

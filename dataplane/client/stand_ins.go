@@ -1,11 +1,15 @@
 package client
 
 import (
+	"crypto/tls"
+	"errors"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
 // A direct client knows all nodes, so it need not fail when its configured ones do. While none of them responds, other
@@ -56,6 +60,13 @@ func (d *directRouter) noteResponse(url string, hasResponded bool) {
 	case failedAt.Load() != nil:
 		failedAt.Store(nil)
 	}
+}
+
+// isHandshakeRefused reports whether a server has responded, but TLS has failed. That is how a restored cluster with a
+// CA of its own responds, so the server must not count as silent.
+func isHandshakeRefused(err error) bool {
+	_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	return isUntrusted || errors.Is(certs.Explain(err), certs.ErrRejected) || errors.Is(err, http.ErrSchemeMismatch)
 }
 
 // silentSince reports whether all configured servers are silent, and returns the oldest of their latest failures.
