@@ -108,7 +108,8 @@ func (req *writeRequest) loggedBytes() (int, *problem) {
 	return len(req.key) + len(req.op.Value) + len(req.op.Format), nil
 }
 
-// loggedBytes returns the size of the writes in the larger branch.
+// loggedBytes returns the size of the writes in the larger branch. Across partitions it counts both branches, because
+// the participants log both in their locks.
 func (req *transactionRequest) loggedBytes() (int, *problem) {
 	t := req.transaction
 	var touched [][]byte
@@ -134,6 +135,9 @@ func (req *transactionRequest) loggedBytes() (int, *problem) {
 			}
 		}
 		return size
+	}
+	if t.Spans(req.partition.count) {
+		return sizeOf(t.Then) + sizeOf(t.Else), nil
 	}
 	return max(sizeOf(t.Then), sizeOf(t.Else)), nil
 }

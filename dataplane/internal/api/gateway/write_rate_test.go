@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"fmt"
 	"net/http"
 	"regexp"
 	"strings"
@@ -91,6 +92,26 @@ func TestWriteRateOfTouchesBehindUncommittedWrite(t *testing.T) {
 			t.Errorf("%d touches were logged, want only the one that was measured before the commit", got)
 		}
 	})
+}
+
+// Each branch takes 400 of the 1,000 bytes, which leaves room for another 400 only if one branch is logged.
+func TestWriteRateOfBranches(t *testing.T) {
+	t.Parallel()
+	value := strings.Repeat("x", 400)
+	for elseKey, isLimited := range map[string]bool{"{a}else": false, "{b}else": true} {
+		synctest.Test(t, func(t *testing.T) {
+			n := serveWithWriteRate(t, newFakeBackend("n2"))
+			transaction := fmt.Sprintf(`{"checks":[{"key":"{a}then","absent":true}],
+				"then":[{"op":"put","key":"{a}then","value":%q}],"else":[{"op":"put","key":%q,"value":%[1]q}]}`, value, elseKey)
+			// The charge comes first, so it does not matter that the fake backend cannot run the transaction.
+			n.as("web", "POST", "/v1/txn?timeout=10ms", transaction, "Content-Type", "application/json")
+
+			r := n.as("web", "PUT", "/v1/kv/c", value)
+			if got := r.StatusCode == http.StatusTooManyRequests; got != isLimited {
+				t.Errorf("%s: the next write got %d, want 429: %t", elseKey, r.StatusCode, isLimited)
+			}
+		})
+	}
 }
 
 func TestWriteRateLimitsCreditOfBatch(t *testing.T) {
