@@ -1,6 +1,7 @@
 package boltstorage
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -115,6 +116,41 @@ func TestWriteAfterDropIsCheap(t *testing.T) {
 	bytesOfSmallWrite() // this one may make room for the next ones
 	if got := bytesOfSmallWrite(); got > want {
 		t.Errorf("a small write takes %d bytes after the drop, want at most the %d from before", got, want)
+	}
+}
+
+// A large value needs the space of very many small keys. Freeing them all at once would make Apply look like a stalled
+// disk.
+func TestWriteFreesLimitedNumberOfKeys(t *testing.T) {
+	t.Parallel()
+	s := open(t, t.TempDir())
+	changes := make([]cluster.Change, 2*maxFreedKeys)
+	for i := range changes {
+		changes[i].Key = fmt.Sprintf("%08d", i)
+	}
+	if err := errors.Join(s.Apply("partition-0", changes), s.Drop("partition-0")); err != nil {
+		t.Fatal(err)
+	}
+	droppedKeys := func() (count int) {
+		_ = s.db.View(func(tx *bbolt.Tx) error {
+			if b := tx.Bucket(droppedBucket); b != nil {
+				count = b.Stats().KeyN
+			}
+			return nil
+		})
+		return count
+	}
+
+	before := droppedKeys()
+	put(t, s, "partition-1", "large", make([]byte, cluster.MaxValueBytes))
+	if got := before - droppedKeys(); got != maxFreedKeys {
+		t.Errorf("one write has freed %d keys, want %d", got, maxFreedKeys)
+	}
+
+	put(t, s, "partition-1", "large", make([]byte, cluster.MaxValueBytes))
+	put(t, s, "partition-1", "large", make([]byte, cluster.MaxValueBytes))
+	if got := droppedKeys(); got != 0 {
+		t.Errorf("%d dropped keys are left after further writes, want none", got)
 	}
 }
 

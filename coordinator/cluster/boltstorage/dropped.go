@@ -28,7 +28,18 @@ const (
 	// spareBytes is how many bytes stay free beyond what a commit needs, and also the least that is freed at a time.
 	// The list of twice as many fits into one page.
 	spareBytes = 768 << 10
+	// maxFreedKeys limits the keys that one commit frees, which takes about 40 ms. A server whose Apply takes a second
+	// fails over, so it is better to let the file grow until later commits have freed the rest.
+	maxFreedKeys = 1 << 15
 )
+
+// A quota is how much dropped data a transaction may still delete.
+type quota struct {
+	bytes int64
+	keys  int
+}
+
+func (q *quota) isUsedUp() bool { return q.bytes <= 0 || q.keys <= 0 }
 
 // Drop implements cluster.Storage. Later writes reuse the partition's space.
 func (s *Storage) Drop(partition string) error {
@@ -72,7 +83,8 @@ func (s *Storage) makeRoom(writes []write) error {
 	if missing <= 0 {
 		return nil
 	}
-	return s.db.Update(func(tx *bbolt.Tx) error { return s.deleteDropped(tx, missing+spareBytes) })
+	left := &quota{bytes: missing + spareBytes, keys: maxFreedKeys}
+	return s.db.Update(func(tx *bbolt.Tx) error { return s.deleteDropped(tx, left) })
 }
 
 // noteGrowth keeps more pages free from now on if a commit has enlarged the file although dropped data was left. That
@@ -89,8 +101,8 @@ func (s *Storage) noteGrowth(sizeBefore int64) error {
 	})
 }
 
-// deleteDropped deletes the wanted bytes of dropped keys, or all that are left. The caller holds committing.
-func (s *Storage) deleteDropped(tx *bbolt.Tx, wanted int64) error {
+// deleteDropped deletes dropped keys until the quota is used up or none is left. The caller holds committing.
+func (s *Storage) deleteDropped(tx *bbolt.Tx, left *quota) error {
 	dropped, err := tx.CreateBucketIfNotExists(droppedBucket)
 	if err != nil {
 		return err
@@ -105,31 +117,30 @@ func (s *Storage) deleteDropped(tx *bbolt.Tx, wanted int64) error {
 		parent := dropped.Bucket(name)
 		partition, _ := parent.Cursor().First()
 
-		deleted, err := deleteFirst(parent.Bucket(partition), wanted)
-		if err != nil || deleted >= wanted {
+		if err := deleteFirst(parent.Bucket(partition), left); err != nil || left.isUsedUp() {
 			return err
 		}
-		wanted -= deleted
 		if err := dropped.DeleteBucket(name); err != nil {
 			return err
 		}
 	}
 }
 
-// deleteFirst deletes keys until it has deleted the wanted bytes or the bucket is empty, and returns their size.
-func deleteFirst(b *bbolt.Bucket, wanted int64) (deleted int64, _ error) {
+// deleteFirst deletes keys until the quota is used up or the bucket is empty.
+func deleteFirst(b *bbolt.Bucket, left *quota) error {
 	// Deleting would disturb the cursor.
 	var keys [][]byte
 	c := b.Cursor()
-	for key, value := c.First(); key != nil && deleted < wanted; key, value = c.Next() {
+	for key, value := c.First(); key != nil && !left.isUsedUp(); key, value = c.Next() {
 		keys = append(keys, key)
-		deleted += int64(itemHeaderBytes + len(key) + len(value))
+		left.bytes -= int64(itemHeaderBytes + len(key) + len(value))
+		left.keys--
 	}
 
 	for _, key := range keys {
 		if err := b.Delete(key); err != nil {
-			return 0, err
+			return err
 		}
 	}
-	return deleted, nil
+	return nil
 }
