@@ -191,7 +191,11 @@ func TestSharedListChangesOnlyWhatIsClicked(t *testing.T) {
 	t.Parallel()
 	p, keys := newListTab(t)
 	const tea = `{"id":9007199254740993,"text":"Tea","tags":["green",1.10]`
-	for key, value := range map[string]string{"list/1": "Milk", "list/2": tea + "}", "list/3": "\xff"} {
+	values := map[string]string{
+		"list/1": "Milk", "list/2": tea + "}", "list/3": "\xff",
+		"list/\xff": "not UTF-8", "list/\x00": "NUL", "list/../../../../x": "above the root", // no URL names these keys
+	}
+	for key, value := range values {
 		_, err := keys.Put(t.Context(), key, []byte(value), client.TTL(time.Hour))
 		must(t, err)
 	}

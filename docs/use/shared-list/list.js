@@ -206,6 +206,9 @@ function setRow({ key, etag, value, value_base64, refreshed }) {
   // A watch may replay the new TTL of an item that has since been deleted. Such an event carries no value.
   if (refreshed && !rows.has(key)) return;
 
+  // Other clients may use keys that cannot be part of a URL. A change of such an item would block the outbox forever.
+  if (key === undefined || key.includes("\0") || key.includes("/../")) return;
+
   if (!rows.has(key)) createRow(key);
   const row = rows.get(key);
   if (refreshed) row.version = { ...row.version, etag };
