@@ -67,6 +67,7 @@ func (k *keyHistory) versionsUpTo(sequence uint64) []keyVersion {
 type keyVersion struct {
 	sequence  uint64
 	present   bool // false if the write deleted the key
+	noEffect  bool // the write deleted an absent key, which keeps its version (R3); only the models set it
 	value     []byte
 	at        instant      // when the first replica applied the write
 	write     *entry.Entry // the put or the delete

@@ -46,8 +46,11 @@ func (r *reference) moment() uint64 { return r.w.coverage[entriesCommitted] }
 func (r *reference) at(moment uint64) contents {
 	return func(name []byte) keyVersion {
 		versions := r.versions[string(name)]
-		if n := sort.Search(len(versions), func(i int) bool { return versions[i].since > moment }); n > 0 {
-			return versions[n-1].keyVersion
+		n := sort.Search(len(versions), func(i int) bool { return versions[i].since > moment })
+		for _, v := range slices.Backward(versions[:n]) {
+			if !v.noEffect {
+				return v.keyVersion
+			}
 		}
 		return keyVersion{}
 	}
@@ -61,7 +64,8 @@ func (r *reference) commit(id partition.ID, e *entry.Entry) {
 
 	switch e.Kind {
 	case entry.Put, entry.Delete:
-		r.write(keyVersion{sequence: e.Sequence, present: e.Kind == entry.Put, value: e.Value, write: e})
+		noEffect := e.Kind == entry.Delete && !r.latest(e.Key).present
+		r.write(keyVersion{sequence: e.Sequence, present: e.Kind == entry.Put, noEffect: noEffect, value: e.Value, write: e})
 	case entry.Transaction, entry.Decide:
 		r.transact(e)
 		r.finishPart(id, e, r.commits[e])
@@ -75,10 +79,12 @@ func (r *reference) commit(id partition.ID, e *entry.Entry) {
 	}
 }
 
-// latest returns the current version of a key.
+// latest returns the last write of a key, even if it had no effect.
 func (r *reference) latest(name []byte) keyVersion {
-	store := r.at(r.moment())
-	return store(name)
+	if versions := r.versions[string(name)]; len(versions) > 0 {
+		return versions[len(versions)-1].keyVersion
+	}
+	return keyVersion{}
 }
 
 func (r *reference) write(v keyVersion) *referenceVersion {
@@ -204,7 +210,7 @@ type seenAbsence struct {
 func (r *reference) checkAbsence(c *call, absence entry.Absence) {
 	var writtenAt uint64
 	for _, v := range r.versions[string(c.key.name)] {
-		if v.since <= c.startMoment {
+		if v.since <= c.startMoment && !v.noEffect {
 			writtenAt = v.since
 		}
 	}

@@ -110,6 +110,10 @@ func (c *call) drawBranch(keys []*key, reads bool) (branch []transaction.Op) {
 			case transaction.Increment:
 				o.Delta = [...]int64{1, -1, 0, math.MaxInt64}[w.pick(4)]
 				o.KeepTTL = c.keepTTL
+			case transaction.Delete:
+				if c.index%4 != 0 { // touches and the deletes of single keys often have no effect anyway
+					o = transaction.SetAndDelete(k.name)
+				}
 			default: // the other actions take no operand
 			}
 		}

@@ -3,6 +3,7 @@ package simulation
 import (
 	"bytes"
 	"math"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
@@ -95,6 +96,9 @@ func (t *groundTruth) checkWrites(c *call, e *entry.Entry, want []keyVersion) {
 				c, entryNames[got.Kind], got.Value, got.Key, e.Sequence,
 				want[i].value, want[i].present, want[i].write.Key)
 		}
+		if got.NoEffect && !want[i].noEffect {
+			t.w.fail(violation.WrongResult, "%s changes %q at sequence %d, but its write has no effect", c, got.Key, e.Sequence)
+		}
 	}
 
 	if e.WriteCount() != len(want) {
@@ -107,10 +111,13 @@ func (t *groundTruth) contentsAt(sequence uint64) contents {
 	return func(name []byte) keyVersion { return t.versionAt(name, sequence) }
 }
 
-// versionAt returns the version of a key after a sequence. The zero version has no value.
+// versionAt returns the version of a key after a sequence. The zero version has no value. checkWrites verifies
+// the mark of the writes that have no effect.
 func (t *groundTruth) versionAt(name []byte, at uint64) keyVersion {
-	if versions := t.key(name).versionsUpTo(at); len(versions) > 0 {
-		return versions[len(versions)-1]
+	for _, v := range slices.Backward(t.key(name).versionsUpTo(at)) {
+		if !v.write.NoEffect {
+			return v
+		}
 	}
 	return keyVersion{}
 }

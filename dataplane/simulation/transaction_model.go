@@ -62,6 +62,7 @@ func (versionOf contents) evaluate(tx *transaction.Transaction, reported int) (*
 		case transaction.Delete: // next has no value
 		}
 
+		next.noEffect = !current.present && !next.present && !o.IsSetAndDelete()
 		result.Operations = append(result.Operations, r)
 		if o.Writes() {
 			writes = append(writes, next)

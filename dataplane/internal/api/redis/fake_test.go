@@ -264,7 +264,11 @@ func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
 	}
 
 	for i, v := range written {
-		f.store(string(t.Then[i].Key), v)
+		if op := &t.Then[i]; v.exists || r.Operations[i].Existed || op.IsSetAndDelete() {
+			f.store(string(op.Key), v)
+		} else {
+			f.sequence++ // the delete has no effect
+		}
 	}
 	return r
 }

@@ -53,6 +53,39 @@ func TestWatchNoticesValueOfEarlierJobsInGroup(t *testing.T) {
 	})
 }
 
+// A caller that may only write has its deletes logged without a read, and so without a check of the key.
+func TestWatchOfMissingKeyNoticesOnlyValues(t *testing.T) {
+	t.Parallel()
+	const aborts, commits = "nil", "[+OK]"
+	for name, test := range map[string]struct{ commands, want string }{
+		"DEL across slots":   {"SET b 1\n DEL a b", commits},
+		"DEL in one slot":    {"DEL a {a}2", commits},
+		"blind EXEC":         {"MULTI\n DEL a\n SET b 1\n EXEC", commits},
+		"EXEC on copies":     {"MULTI\n DEL a\n DEL a\n SET b 1\n EXEC", commits},
+		"set and deleted":    {"MULTI\n SET a 1\n DEL a\n EXEC", aborts},
+		"and deleted again":  {"MULTI\n SET a 1\n DEL a\n DEL a\n EXEC", aborts},
+		"among other keys":   {"MULTI\n MSET a 1 b 1\n DEL a c\n EXEC", aborts},
+		"in a shared commit": {"SET a 1\n DEL a\n SET a 2\n DEL a", aborts},
+	} {
+		for role, verbs := range map[string]access.Verbs{"reader": access.Read | access.Write, "writer": access.Write} {
+			t.Run(name+"/"+role, func(t *testing.T) {
+				t.Parallel()
+				withNode(t, authorized, func(_ *testing.T, n *testNode) {
+					watcher := n.dialWith(n.newToken(access.Read|access.Write, "")).run("WATCH a -> +OK")
+
+					other := n.dialWith(n.newToken(verbs, ""))
+					other.write(test.commands + "\n")
+					for range strings.Lines(test.commands) {
+						other.want("...")
+					}
+
+					watcher.run("MULTI -> +OK\n SET d 1 -> +QUEUED\n EXEC -> " + test.want)
+				})
+			})
+		}
+	}
+}
+
 func TestExecAfterFailedWatchCommitsNothing(t *testing.T) {
 	t.Parallel()
 	const aborted = "-EXECABORT Transaction discarded because a WATCH..."

@@ -14,8 +14,8 @@ import (
 // format.
 var ErrCorrupt = errors.New("corrupt")
 
-// The second byte of an encoded entry holds these flags. The first two are the values of Entry.Existed and
-// Entry.Refreshed. Each of the others announces an optional field.
+// The second byte of an encoded entry holds these flags. Three are the values of Entry.Existed, Entry.Refreshed
+// and Entry.NoEffect. Each of the others announces an optional field.
 const (
 	flagExisted = 1 << iota
 	flagRefreshed
@@ -23,17 +23,17 @@ const (
 	flagIdempotency
 	flagRequest
 	flagFormat
-
-	allFlags = 1<<iota - 1
+	flagNoEffect
 )
 
 // allowsFlags reports whether an entry of this kind may be encoded with these flags.
 func (k Kind) allowsFlags(flags byte) bool {
 	switch k {
 	case Put:
-		return flags&^allFlags == 0
+		return flags&^(flagExisted|flagRefreshed|flagExpires|flagIdempotency|flagRequest|flagFormat) == 0
 	case Delete:
-		return flags&^(flagExisted|flagIdempotency|flagRequest) == 0
+		rest := flags &^ (flagIdempotency | flagRequest)
+		return rest == 0 || rest == flagExisted || rest == flagNoEffect
 	case Noop:
 		return flags&^(flagExisted|flagRequest) == 0
 	case Remember: // the idempotency key is mandatory
@@ -71,6 +71,9 @@ func (e *Entry) valueFlags() byte {
 	}
 	if e.Refreshed {
 		flags |= flagRefreshed
+	}
+	if e.NoEffect {
+		flags |= flagNoEffect
 	}
 	if e.Expires != Never {
 		flags |= flagExpires
@@ -137,6 +140,7 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	}
 	e.Existed = flags&flagExisted != 0
 	e.Refreshed = flags&flagRefreshed != 0
+	e.NoEffect = flags&flagNoEffect != 0
 
 	e.ClusterVersion = partition.ClusterVersion(r.Byte("cluster version"))
 	if e.ClusterVersion > partition.HighestClusterVersion() {
@@ -390,6 +394,7 @@ func (e *Entry) decodeWrite(r *codec.Reader) {
 
 	e.Existed = flags&flagExisted != 0
 	e.Refreshed = flags&flagRefreshed != 0
+	e.NoEffect = flags&flagNoEffect != 0
 	if flags&flagExpires != 0 {
 		e.decodeExpiry(r)
 	}

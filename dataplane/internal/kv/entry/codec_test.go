@@ -21,6 +21,7 @@ func examples() []Entry {
 			Idempotency: &Idempotency{ID: IdempotencyID{1, 15: 2}, Fingerprint: Fingerprint{3, 15: 4}}},
 		{Position: Position{6, 7}, Kind: Put, Existed: true, Refreshed: true, Key: []byte("k"), Value: []byte("v"), Format: NewFormat("text/html", "gzip")},
 		exampleTransaction(),
+		{Position: Position{9, 7}, Kind: Delete, NoEffect: true, Key: []byte("k")},
 		{Position: Position{8, 7}, Kind: Remember, Existed: true, Value: []byte("details"), Expires: 5, Idempotency: &Idempotency{ID: IdempotencyID{1}}},
 		{Position: Position{300, 2}, Kind: Put, Key: []byte("big"), Value: bytes.Repeat([]byte("x"), 70000)},
 	}
@@ -30,7 +31,7 @@ func exampleTransaction() Entry {
 	e := NewTransaction("details", []Entry{
 		{Kind: Put, Key: []byte("a"), Value: []byte("1"), Existed: true, Expires: 77, Format: "text/plain"},
 		{Kind: Put, Key: []byte("b"), Refreshed: true},
-		{Kind: Delete, Key: []byte("c")},
+		{Kind: Delete, Key: []byte("c"), NoEffect: true},
 	})
 	e.Request = RequestID{Origin: 5, Counter: 3}
 	e.LowestOpen = 2

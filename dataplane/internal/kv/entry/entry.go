@@ -76,6 +76,9 @@ type Entry struct {
 	Existed bool // the key existed before this entry; this is part of the remembered result
 	// Refreshed means that a Put only changes when the value expires. The entry still repeats the value.
 	Refreshed bool
+	// NoEffect means that the key of a Delete was absent all along, so its Absence stays valid (rule R3). Only cluster
+	// version 5 and later set it.
+	NoEffect bool
 	// ClusterVersion is the primary's cluster version. It determines the entry's format, and everything that replicas
 	// compute from the entry, because they learn a new cluster version at different times.
 	ClusterVersion partition.ClusterVersion

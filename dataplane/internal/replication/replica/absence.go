@@ -4,14 +4,18 @@ import (
 	"sync/atomic"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // An absent key has no ETag, so two reads that miss it cannot tell whether it had a value in between. Such a value ends
 // with a delete in the log, even if it expires. Each replica therefore remembers the last applied delete among the keys
 // with the same hash. An unchanged key may look changed, but never the other way round (R3).
 //
-// A delete counts even if its key had no value, because it may stand for commands that have set the key and deleted it
-// again in one commit.
+// A delete of an absent key may stand for commands that have set the key and deleted it again in one commit. It
+// therefore counts too, unless the primary has marked it as having no effect.
+
+// marksNoEffect reports whether the primary may log Entry.NoEffect.
+func (r *replica) marksNoEffect() bool { return r.group.clusterVersion >= partition.ClusterVersion5 }
 
 // DeleteTable gives absent keys a version. Only the goroutine that runs the executor group updates it, and its exported
 // methods are safe for concurrent use. A reader calls Applied, then reads the key, and then calls Absence.
@@ -51,7 +55,7 @@ func (t *DeleteTable) note(entries []*entry.Entry) {
 	for _, e := range entries {
 		for i := range e.WriteCount() {
 			w := e.Write(i)
-			if w.Kind != entry.Delete {
+			if w.Kind != entry.Delete || w.NoEffect {
 				continue
 			}
 			if t.sequences.Load() == nil {

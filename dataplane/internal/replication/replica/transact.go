@@ -20,7 +20,7 @@ import (
 
 // evaluateTransaction finds the effect of a Transact. If the chosen branch writes nothing, the response is unlogged.
 func (r *replica) evaluateTransaction(op *Operation, ef *effect) error {
-	ev := newEvaluation(&r.newest, r.loggedNow())
+	ev := r.newEvaluation()
 	branch, err := ev.choose(op.Transaction)
 	if err != nil {
 		return err
@@ -85,8 +85,9 @@ func (r *replica) logTransaction(op *Operation, ef *effect) {
 
 // evaluation is the state of one transaction while the primary evaluates it. It changes nothing in the replica.
 type evaluation struct {
-	state *newestState
-	now   entry.LoggedTime
+	state         *newestState
+	now           entry.LoggedTime
+	marksNoEffect bool
 
 	result       transaction.Result
 	newest       uint64 // the newest entry that the result relies on
@@ -94,8 +95,13 @@ type evaluation struct {
 	touchedBytes int    // the size of the values that touches write again
 }
 
-func newEvaluation(state *newestState, now entry.LoggedTime) evaluation {
-	return evaluation{state: state, now: now, result: transaction.Result{FailedCheck: transaction.NoFailedCheck}}
+func (r *replica) newEvaluation() evaluation {
+	return evaluation{
+		state:         &r.newest,
+		now:           r.loggedNow(),
+		marksNoEffect: r.marksNoEffect(),
+		result:        transaction.Result{FailedCheck: transaction.NoFailedCheck},
+	}
 }
 
 // observeVersion returns the newest version of a key, and notes that the result relies on that version. The sequence
@@ -281,6 +287,7 @@ func (ev *evaluation) fillWrite(
 		w.Kind = entry.Delete
 		w.Expires = entry.Never
 		w.Format = ""
+		w.NoEffect = ev.marksNoEffect && !w.Existed && !o.IsSetAndDelete()
 	}
 	return transaction.NotRejected, nil
 }

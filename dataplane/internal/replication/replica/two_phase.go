@@ -64,7 +64,7 @@ func (r *replica) evaluatePart(op *Operation, ef *effect) error {
 
 // fillBallot evaluates the operation's part. It returns nil if storage fails, or the host takes the operation back.
 func (r *replica) fillBallot(op *Operation) (*ballot, error) {
-	b := &ballot{evaluation: newEvaluation(&r.newest, r.loggedNow()), vote: transaction.NewVote()}
+	b := &ballot{evaluation: r.newEvaluation(), vote: transaction.NewVote()}
 	if err := b.evaluatePart(op.Part); err != nil {
 		return nil, err
 	}

@@ -88,6 +88,7 @@ func (r *replica) logWrite(op *Operation, ef *effect) error {
 	case Delete:
 		e.Kind = entry.Delete
 		e.Value = nil
+		e.NoEffect = !ef.exists && r.marksNoEffect()
 	case Remember:
 		e.Kind = entry.Remember
 		e.Key = nil

@@ -31,6 +31,9 @@ func NextHash(hash uint64, e *entry.Entry) uint64 {
 	if e.Refreshed {
 		b[75] = 1
 	}
+	if e.NoEffect {
+		b[77] = 1
+	}
 	if e.Format != "" {
 		binary.LittleEndian.PutUint64(b[128:], xxhash.Sum64String(string(e.Format)))
 	}

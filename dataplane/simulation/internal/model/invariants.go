@@ -27,7 +27,7 @@ func SameEntry(a, b *entry.Entry) bool {
 		return false
 	}
 
-	sameEffect := a.Existed == b.Existed && a.Refreshed == b.Refreshed && a.Expires == b.Expires
+	sameEffect := a.Existed == b.Existed && a.Refreshed == b.Refreshed && a.NoEffect == b.NoEffect && a.Expires == b.Expires
 	sameData := a.Format == b.Format && bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
 	return sameEffect && sameData
 }
