@@ -29,6 +29,8 @@ func TestUsersOfOneConnectionShareCommits(t *testing.T) {
 		evalOf("incr @") + ";GET @x":            3,
 		"SET @x 1 NX;" + evalOf("get @"):        2,
 		"MULTI;SET @ 0 NX;INCR @;PTTL @;EXEC":   2,
+		"MULTI;HSET @x f 1;SADD {a}all @;EXEC":  2,
+		"DEL @ {a}tag":                          3,
 		"DEL @":                                 3,
 		"INCR @;EXPIRE @ 1":                     4,
 		"SET @x 1;" + evalOf("del @"):           4,
@@ -42,6 +44,18 @@ func TestUsersOfOneConnectionShareCommits(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestWatchSeesEachTransactionOfWriter(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(t *testing.T, n *testNode) {
+		n.dialWriter().pipeline(numbered("MULTI -> +OK\n SET a # -> +QUEUED\n EXEC -> [+OK]\n", 3))
+		n.locked(func() {
+			if n.sequence != 3 {
+				t.Errorf("got %d writes, want 3", n.sequence)
+			}
+		})
+	})
 }
 
 // The commands before the key succeed. Those after it must not overtake it.
