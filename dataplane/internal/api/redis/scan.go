@@ -289,12 +289,15 @@ func (s *Server) keyOfCursor(
 	isAtCursor := func(item listing.Item) bool { return cursorAt(id, item.Name) == cursor }
 	beginning := cursorAt(id, nil)
 	searches := append(s.cursors.scansIn(id), scanPosition{cursor: beginning})
+
+	// A scan that deletes its keys is never found. It counts as the latest one, or it would add a search with each call.
+	latest := searches[0].cursor
 	for limit := count; len(searches) > 0; {
 		limit = min(growth*limit, maxPageKeys)
 		var unfinished []scanPosition
 		for _, from := range searches {
 			if k.call.TimeLeft() <= s.limits.Timeout/2 {
-				return nil, 0, nil
+				return nil, latest, nil
 			}
 			page, err := k.list([]partition.ID{id}, from.key, limit)
 			if err != nil {
@@ -311,5 +314,5 @@ func (s *Server) keyOfCursor(
 		}
 		searches = unfinished
 	}
-	return nil, 0, nil
+	return nil, latest, nil
 }

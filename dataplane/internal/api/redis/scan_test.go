@@ -82,3 +82,32 @@ func TestScansThroughSeveralNodesAreLinear(t *testing.T) {
 		}
 	})
 }
+
+// A client that deletes what it finds leaves the key of no cursor, so each search reads the rest of the partition.
+func TestDeletingScanLeavesOnePosition(t *testing.T) {
+	t.Parallel()
+	const keys, calls = 500, 40
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		other := startNode(t, request.Options{})
+		other.values = n.values
+		for i := range keys {
+			n.put(fmt.Sprintf("{a}%04d", i), nil)
+		}
+		conns := []testConn{n.dial(StandalonePort), other.dial(StandalonePort)}
+
+		cursor := "0"
+		for call := range calls {
+			reply := conns[call%2].do("SCAN", cursor)
+			cursor = reply.Items[0].Text
+			for _, key := range reply.Items[1].Items {
+				conns[0].run("DEL " + key.Text + " -> :1")
+			}
+		}
+
+		conns[0].run(fmt.Sprint("DBSIZE -> :", keys-calls*defaultScanCount))
+		const searchesPerCall = 2 // from the beginning, and from the scan's position
+		if got, want := n.listedKeys.Load()+other.listedKeys.Load(), int64(searchesPerCall*calls*keys); got > want {
+			t.Errorf("the searches have read %d keys, want at most %d", got, want)
+		}
+	})
+}
