@@ -128,7 +128,24 @@ func (r *router) List(
 	if node == r.scope.id {
 		return r.listLocal(ctx, q, partitions)
 	}
-	return r.links.List(ctx, node, q, partitions)
+
+	// The other node cannot tell the list of a restore from that of a client whose node has missed the restore's
+	// beginning. Like an operation, a list therefore accepts only the lineages of this node's map.
+	withOffsets := *q
+	withOffsets.Offsets = true
+	page, unserved := r.links.List(ctx, node, &withOffsets, partitions)
+
+	m := r.cluster.Map()
+	for _, at := range page.Offsets {
+		hasLineage := at.Lineage != 0 // a replica serves stale lists before it has a configuration
+		if known, isPlaced := m.Partition(at.Partition); hasLineage && isPlaced && known.Lineage != at.Lineage {
+			return listing.Page{}, partitions
+		}
+	}
+	if !q.Offsets {
+		page.Offsets = nil
+	}
+	return page, unserved
 }
 
 // listLocal returns a page of keys from the partitions that this node's replicas can serve, and the partitions

@@ -47,6 +47,33 @@ func TestNodeWithoutTheMapOfAFenceServesNothing(t *testing.T) {
 	}
 }
 
+// The node is the primary of no partition, so it asks other nodes whatever its own replicas do not serve.
+func TestNodeWithoutTheMapOfARestoreServesNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 3, 4, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
+		c.makePrimary("n1")
+		c.do("n1", http.MethodPut, "k", nil)
+
+		c.clusterClient("n2").lastMap.Store(c.coordinators.currentMap())
+		c.coordinators.changeMap(func(m *partition.Map) {
+			m.Restore = partition.Restore{ID: "1", Phase: partition.RestoreWriting}
+			for i := range m.Partitions {
+				m.Partitions[i].Epoch += 1 + partition.FenceEpochGap
+				m.Partitions[i].Lineage ^= 8
+			}
+		})
+		<-time.After(5 * time.Second) // all primaries take over
+
+		for _, path := range []string{"/v1/kv/k", "/v1/kv/k?consistency=stale", "/v1/kv", "/v1/kv?consistency=stale"} {
+			if got, body := c.request(c.node("n2"), http.MethodGet, path, nil); got != http.StatusServiceUnavailable {
+				t.Errorf("%s: got %d %s, want 503", path, got, body)
+			}
+		}
+		c.wantReply(c.dialRedis("n2"), "-TRYAGAIN", "DBSIZE")
+	})
+}
+
 func TestPassiveClusterEndsRedisConnections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

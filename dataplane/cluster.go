@@ -108,7 +108,8 @@ func (s *clusterState) follow(onMap func(m *partition.Map)) {
 }
 
 // mayBeClosed reports whether the cluster is closed for a switch, or may be because a replica has learned an epoch from
-// its peers that lies beyond a fence of which this node has no map. A promoted standby may then have newer values.
+// its peers that lies beyond a fence of which this node has no map. A promoted standby may then have newer values,
+// or a restore may be running.
 func (s *clusterState) mayBeClosed(id partition.ID, epoch partition.Epoch) bool {
 	m := s.Map()
 	known, isPlaced := m.Partition(id)

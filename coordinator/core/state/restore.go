@@ -13,6 +13,9 @@ import (
 // Both the beginning and the end give every partition a new lineage and a new epoch, so that no write in flight can
 // cross either of them, and cursors from before the restore are told to resync. A rejected restore has written
 // nothing, so it needs no second lineage.
+//
+// The beginning is also a fence. A node that has missed it learns the new epochs from its peers, and would otherwise
+// let its clients read a part of the backup.
 
 // SetRestore begins restoring the data from a backup, records the progress, or ends the restore.
 type SetRestore struct {
@@ -66,6 +69,12 @@ func (t *txn) setRestore(c SetRestore) error {
 	if needsNewLineage {
 		if err := t.newLineage(NewLineage{Mask: c.Mask}); err != nil {
 			return err
+		}
+	}
+	if isNew && t.old.ClusterVersion >= partition.ClusterVersion5 {
+		for _, p := range t.partitions {
+			p.Epoch += partition.FenceEpochGap
+			t.setPartition(p)
 		}
 	}
 	t.restore = &next

@@ -65,6 +65,28 @@ func TestRestoreOnlyMovesForward(t *testing.T) {
 }
 
 // The copy of the coordinators' directories was made during a restore, which may have ended long ago.
+func TestRestoreBeginsWithFence(t *testing.T) {
+	t.Parallel()
+	for version, want := range map[partition.ClusterVersion]bool{partition.ClusterVersion4: false, partition.ClusterVersion5: true} {
+		c := &cluster{t: t, m: New()}
+		c.mustApply(CreateCluster{
+			ClusterID: "a", Application: DataNodeApplication, ClusterVersion: version,
+			Settings: partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1},
+		})
+		n := node(1)
+		n.HighestClusterVersion = version
+		c.mustApply(RegisterNode{Node: n})
+		c.mustApply(PlacePartitions{Configurations: []partition.Configuration{
+			{ID: 0, Epoch: 1, Lineage: 7, MinInSync: 1, Primary: "n1", Replicas: replicas(1)},
+		}})
+
+		c.mustApply(restoreStep("1", "checking", 0, ""))
+		if p := c.m.Map().Partitions[0]; partition.Epoch(1).IsFencedBy(p.Epoch) != want || p.Lineage == 7 {
+			t.Errorf("cluster version %d: got %+v, want a new lineage, and a fence: %t", version, p, want)
+		}
+	}
+}
+
 func TestRestoreDoesNotContinueWithRecoveredMap(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)

@@ -54,7 +54,8 @@ func abortedStandbyScript() []state.Command {
 
 // recoveredStandbyScript makes a standby forget its point, because an unsafe recovery may have lost keys.
 func recoveredStandbyScript() []state.Command {
-	return followingScript(state.UnsafeRecoverPartition{Partition: 0, Node: "n2", Lineage: secondLineage, Epoch: 2})
+	const epoch = 2 + partition.FenceEpochGap // the restore has begun with a new lineage and a fence
+	return followingScript(state.UnsafeRecoverPartition{Partition: 0, Node: "n2", Lineage: secondLineage, Epoch: epoch})
 }
 
 // standbyScript promotes a standby at the second attempt. It then closes that cluster for a switch, and reopens it.

@@ -131,6 +131,9 @@ func (req *listRequest) readPage() (listing.Page, *problem) {
 	ctx, cancel := context.WithTimeout(req.r.Context(), req.query.timeout)
 	defer cancel()
 	page, err := listing.Gather(ctx, req.gateway.backend, &req.query.Query, req.reservePage)
+	if _, p := req.servingMap(); p != nil { // the page may have waited for the map that begins a restore
+		return listing.Page{}, p
+	}
 	return page, problemOf(request.ListError(err))
 }
 

@@ -48,6 +48,15 @@ func TestRestoreKeepsOtherClientsOut(t *testing.T) {
 	})
 }
 
+func TestListFailsIfRestoreBeginsMeanwhile(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n2")
+		f.beforeList = func(int) { f.setMap(restoringMap()) }
+		serve(t, f, Limits{}).do("GET", "/v1/kv", "").want(t, 503, "unavailable")
+	})
+}
+
 func TestLoadBalancersLeaveClusterThatRejectsClients(t *testing.T) {
 	t.Parallel()
 	for name, block := range map[string]func(*partition.Map){
