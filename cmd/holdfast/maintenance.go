@@ -74,10 +74,15 @@ func forEachNode[T any](
 			return err
 		}
 	}
-	if len(errs) > 0 {
-		return exitError{errors.Join(errs...), exitNotApplied}
+
+	switch err := errors.Join(errs...); {
+	case err == nil:
+		return nil
+	case isInvalidRequest(err): // a retry would fail at that node again
+		return usageError(err)
+	default:
+		return exitError{err, exitNotApplied}
 	}
-	return nil
 }
 
 // withNodeID returns the JSON fields of a node's response, together with the "id" that other lists of nodes contain.

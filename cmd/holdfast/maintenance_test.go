@@ -68,8 +68,8 @@ func TestCompactWaitsForNodes(t *testing.T) {
 		}
 
 		code, out, errOut = execute(t, "", "compact", "--all", "--server", n1)
-		if code != exitNotApplied {
-			t.Errorf("--all: got exit code %d, want %d: %s", code, exitNotApplied, errOut)
+		if code != exitUsage {
+			t.Errorf("--all: got exit code %d, want %d: %s", code, exitUsage, errOut)
 		}
 		if want := "n1: freed 2 MiB"; !strings.Contains(out, want) {
 			t.Errorf("--all: got the output %q, want %q in it", out, want)
