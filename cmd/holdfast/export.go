@@ -30,6 +30,17 @@ type exportCommand struct {
 // Run prints one key with its value per line.
 func (c *exportCommand) Run(ctx context.Context, t *terminal, kv *client.Client, cluster *admin.Client) error {
 	w := &exportWriter{out: bufio.NewWriter(t.out)}
+	err := c.export(ctx, t, kv, cluster, w)
+	if err != nil && !isTerminal(t.out) {
+		w.markFailed()
+	}
+	return err
+}
+
+// export prints a list or a snapshot.
+func (c *exportCommand) export(
+	ctx context.Context, t *terminal, kv *client.Client, cluster *admin.Client, w *exportWriter,
+) error {
 	switch {
 	case c.Partial && c.forbidsSnapshot():
 		return usageErrorf("--partial requires a snapshot; leave out --snapshot=false")
@@ -94,8 +105,8 @@ const snapshotRate = 32 << 20
 // listAdvice is the way out if a snapshot is not possible.
 const listAdvice = "add --snapshot=false for an export that may contain a part of a transaction"
 
-// exportSnapshot prints the keys of a temporary backup. A partial export omits the end marker, so that an import
-// reports the file as incomplete.
+// exportSnapshot prints the keys of a temporary backup. A partial export fails, so that an import reports the file as
+// incomplete.
 func (c *exportCommand) exportSnapshot(ctx context.Context, t *terminal, cluster *admin.Client, w *exportWriter) error {
 	source, err := newRemoteSource(ctx, cluster)
 	if errors.Is(err, admin.ErrPermissionDenied) {
@@ -198,6 +209,12 @@ func (w *exportWriter) write(i *client.Item) error {
 func (w *exportWriter) finish() error {
 	_, err := w.out.WriteString(exportEnd + "\n")
 	return errors.Join(err, w.out.Flush())
+}
+
+// markFailed ends an incomplete export. It returns no error, because the output itself may be what has failed.
+func (w *exportWriter) markFailed() {
+	_ = printJSONLine(w.out, exportTrailer{Error: incompleteExport})
+	_ = w.out.Flush()
 }
 
 // abort flushes an incomplete export, and returns its error with an exit code.

@@ -16,6 +16,21 @@ import (
 // exportEnd is the last line of an export. A file without it is incomplete.
 const exportEnd = `{"end":true}`
 
+// exportTrailer is a line that ends an export: exportEnd, or an Error like the one that ends a streamed list. Without
+// the error, a failed export would go unnoticed if another one were appended to it.
+type exportTrailer struct {
+	End   bool   `json:"end,omitzero"`
+	Error string `json:"error,omitzero"`
+
+	// Only the output of import --json has the counts.
+	Imported *int `json:"imported_keys,omitzero"`
+	Expired  *int `json:"expired_keys,omitzero"`
+	Failed   *int `json:"failed_keys,omitzero"`
+}
+
+// incompleteExport is the Error of an exportTrailer. The cause goes to standard error.
+const incompleteExport = "the export is incomplete"
+
 // maxExportLineBytes limits a line of an import. The longest valid line has 48 MiB, for a value of 8 MiB in which JSON
 // escapes every byte.
 const maxExportLineBytes = 64 << 20
@@ -37,18 +52,18 @@ func newExportLine(i *client.Item) exportLine {
 	return line
 }
 
-// parseExportLine decodes a key or the end marker. It rejects invalid Unicode and duplicate or unknown fields, because
+// parseExportLine decodes a key or a trailer. It rejects invalid Unicode and duplicate or unknown fields, because
 // guessing at their meaning could write the wrong key.
-func parseExportLine(text string) (line exportLine, isEnd bool, err error) {
+func parseExportLine(text string) (line exportLine, trailer *exportTrailer, err error) {
 	if err := json.Unmarshal([]byte(text), &line, json.RejectUnknownMembers(true)); err != nil {
-		if isExportEnd(text) { // the marker fails to decode, because exportLine has no field "end"
-			return line, true, nil
+		if trailer := parseExportTrailer(text); trailer != nil { // exportLine has none of its fields
+			return line, trailer, nil
 		}
-		return line, false, explainLineError(err)
+		return line, nil, explainLineError(err)
 	}
 
 	err = line.validate()
-	return line, false, err
+	return line, nil, err
 }
 
 // exportFields describes the content of each field that is not a plain string.
@@ -99,13 +114,14 @@ func (l *exportLine) validate() error {
 	return nil
 }
 
-// isExportEnd reports whether a line is the end marker, even if another tool has reformatted it.
-func isExportEnd(line string) bool {
-	var marker struct {
-		End bool `json:"end"`
+// parseExportTrailer returns nil unless a line is a trailer, which another tool may have reformatted.
+func parseExportTrailer(line string) *exportTrailer {
+	var trailer exportTrailer
+	err := json.Unmarshal([]byte(line), &trailer, json.RejectUnknownMembers(true))
+	if hasFailed := trailer.Error != ""; err != nil || trailer.End == hasFailed {
+		return nil
 	}
-	err := json.Unmarshal([]byte(line), &marker, json.RejectUnknownMembers(true))
-	return err == nil && marker.End
+	return &trailer
 }
 
 // record converts a line that parseExportLine has accepted into the importer's input.

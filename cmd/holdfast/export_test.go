@@ -18,8 +18,8 @@ func TestExportChecksSpaceFirst(t *testing.T) {
 		}, http.StatusOK)
 
 		code, out, errOut := execute(t, "", "export", "--server", server)
-		if code != exitUsage || out != "" {
-			t.Errorf("got exit code %d and the output %q, want %d and none", code, out, exitUsage)
+		if code != exitUsage || out != exportFailed+"\n" {
+			t.Errorf("got exit code %d and the output %q, want %d and %s", code, out, exitUsage, exportFailed)
 		}
 		for _, want := range []string{"the keys have 1048576 TiB", "set TMPDIR", "--snapshot=false"} {
 			if !strings.Contains(errOut, want) {

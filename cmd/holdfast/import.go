@@ -34,8 +34,8 @@ func (c *importCommand) Run(ctx context.Context, t *terminal, kv *client.Client,
 	return c.importFile(ctx, t, kv)
 }
 
-// importFile imports an export file, carrying on after failures. It prints the lines that failed, followed by the end
-// marker if the input was complete, so that its output is itself an export that can be imported again.
+// importFile imports an export file, carrying on after failures. It prints the lines that failed, followed by a
+// trailer, so that its output is itself an export that can be imported again.
 func (c *importCommand) importFile(ctx context.Context, t *terminal, kv *client.Client) error {
 	in, err := t.openInput(c.File)
 	if err != nil {
@@ -47,8 +47,17 @@ func (c *importCommand) importFile(ctx context.Context, t *terminal, kv *client.
 	complete, err := importLines(ctx, in, importer.New(kv), progress)
 	progress.close()
 
-	if complete && progress.failed > 0 {
-		fmt.Fprintln(t.out, exportEnd)
+	trailer := exportTrailer{End: complete}
+	if !complete {
+		trailer.Error = incompleteExport
+	}
+	if c.JSON {
+		trailer.Imported = &progress.done
+		trailer.Expired = &progress.expired
+		trailer.Failed = &progress.failed
+	}
+	if c.JSON || progress.failed > 0 {
+		err = errors.Join(err, printJSONLine(t.out, trailer))
 	}
 	printImportCounts(t.err, progress) // even a failed import may have written keys
 
@@ -63,8 +72,8 @@ func (c *importCommand) importFile(ctx context.Context, t *terminal, kv *client.
 		return exitErrorf(exitNotApplied, "%s failed; import this command's output to retry; first error: %w",
 			plural(progress.failed, "line", "lines"), progress.firstErr)
 	case !complete:
-		return fmt.Errorf("the file is incomplete: its last line is not %s; the keys it contains were imported",
-			exportEnd)
+		return fmt.Errorf("the file is incomplete: an export in it has failed, or its last line is not %s; "+
+			"the keys it contains were imported", exportEnd)
 	}
 	return nil
 }
@@ -89,13 +98,14 @@ func sizeOf(in io.Reader) int64 {
 	return 0
 }
 
-// importLines imports every line. It reads past end markers, because the input may consist of several concatenated
-// exports. complete reports whether the very last line was an end marker.
+// importLines imports every line. It reads past trailers, because the input may consist of several concatenated
+// exports. complete reports whether the very last line was an end marker, and none of the exports has failed.
 func importLines(
 	ctx context.Context, in io.Reader, to *importer.Importer, progress *importProgress,
 ) (complete bool, _ error) {
 	defer to.Wait(ctx) // the counts are final only after the last batch
 
+	hasFailedExport := false
 	reader := bufio.NewReader(textfile.NewReader(in))
 	for number := 1; ; number++ {
 		line, err := readInterruptibly(ctx, func() (string, error) { return readLine(reader) })
@@ -111,7 +121,11 @@ func importLines(
 
 		// A final line without a newline arrives together with the error.
 		if line = strings.TrimSpace(line); line != "" {
-			complete = importLine(ctx, number, line, to, progress)
+			trailer := importLine(ctx, number, line, to, progress)
+			if trailer != nil && !trailer.End {
+				hasFailedExport = true
+			}
+			complete = trailer != nil && !hasFailedExport
 		}
 		if errors.Is(err, io.EOF) {
 			return complete, nil
@@ -138,8 +152,8 @@ func readLine(r *bufio.Reader) (string, error) {
 	}
 }
 
-// importLine adds a line to the next batch, and reports whether the line ends an export.
-func importLine(ctx context.Context, number int, line string, to *importer.Importer, p *importProgress) (isEnd bool) {
+// importLine adds a key to the next batch. It returns nil unless the line ends an export.
+func importLine(ctx context.Context, number int, line string, to *importer.Importer, p *importProgress) *exportTrailer {
 	size := len(line) + len("\n")
 	done := func(err error) {
 		if err != nil {
@@ -148,14 +162,14 @@ func importLine(ctx context.Context, number int, line string, to *importer.Impor
 		p.note(size, err, func() string { return line })
 	}
 
-	item, isEnd, err := parseExportLine(line)
+	item, trailer, err := parseExportLine(line)
 	switch {
 	case err != nil:
 		done(usageError(err))
-	case isEnd:
+	case trailer != nil:
 		to.Flush(ctx) // in a pipe, the next export may not begin for a while
 	default:
 		to.Add(ctx, item.record(), done)
 	}
-	return isEnd
+	return trailer
 }

@@ -22,12 +22,31 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
+const exportFailed = `{"error":"the export is incomplete"}`
+
+func TestImportPrintsCountsAsJSON(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server := memnet.NewHTTPServer(&batchNode{written: map[string]int{}})
+		defer server.Close()
+
+		const want = `{"end":true,"imported_keys":1,"expired_keys":0,"failed_keys":0}` + "\n"
+		code, out, errOut := execute(t, `{"key":"a","value":""}`+"\n"+exportEnd, "import", "--json", "--server", server.URL)
+		if code != exitOK || out != want {
+			t.Errorf("got exit code %d and %q, want %q: %s", code, out, want, errOut)
+		}
+		if code, _, errOut := execute(t, out, "import", "--server", server.URL); code != exitOK {
+			t.Errorf("importing the output: got exit code %d, want 0: %s", code, errOut)
+		}
+	})
+}
+
 // The lines that failed are an export again.
 func TestImportPrintsFailedLines(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const bad = `{"key":"without a value"}` + "\n"
-		for in, want := range map[string]string{bad + exportEnd + "\n": bad + exportEnd + "\n", bad: bad} {
+		for in, want := range map[string]string{bad + exportEnd + "\n": bad + exportEnd + "\n", bad: bad + exportFailed + "\n"} {
 			var out bytes.Buffer
 			code := runInMemory(t.Context(), []string{"import", "--server", "http://127.0.0.1:1"}, strings.NewReader(in), &out, io.Discard)
 			if code != exitUsage || out.String() != want {
@@ -180,11 +199,11 @@ func FuzzParseExportLine(f *testing.F) {
 	f.Add(`{"key":"a","value_base64":"Yg==","expires_at":"2026-03-01T14:03:00Z"}`)
 	f.Add(`{"\u001b":[1],"\u001b":2}`)
 	f.Fuzz(func(t *testing.T, text string) {
-		line, isEnd, err := parseExportLine(text)
+		line, trailer, err := parseExportLine(text)
 		if err != nil && strings.ContainsFunc(err.Error(), unicode.IsControl) {
 			t.Errorf("%q: got the error %q, want no control character in it", text, err)
 		}
-		if err == nil && !isEnd && line.record().Key == "" {
+		if err == nil && trailer == nil && line.record().Key == "" {
 			t.Errorf("%q: got a record without a key", text)
 		}
 	})
@@ -266,6 +285,9 @@ func TestImportReadsAllOfItsInput(t *testing.T) {
 		{[]string{a, `{"end": true}`, b, " {\t\"\\u0065nd\" : true }\r"}, 2, exitOK},
 		{[]string{a, `{"key":"b","value":"","expires_at":"0001-01-01T00:00:00Z"}`, exportEnd}, 1, exitOK},
 		{[]string{a, exportEnd, b}, 2, exitFailure},
+		{[]string{a, exportFailed, b, exportEnd}, 2, exitFailure},
+		{[]string{exportFailed, b, exportEnd}, 1, exitFailure},
+		{[]string{a, `{"end":true,"error":"both"}`}, 1, exitUsage},
 		{[]string{a, exportEnd, "garbage"}, 1, exitUsage},
 		{[]string{a, exportEnd + b, exportEnd}, 1, exitUsage},
 		{[]string{a, `{"end":false}`}, 1, exitUsage},

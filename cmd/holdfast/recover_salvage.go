@@ -63,6 +63,8 @@ func (c *recoverSalvageCommand) export(
 		report:    t.err,
 	}
 	if err := source.Run(ctx, only, &out); err != nil {
+		out.certain.markFailed()
+		out.uncertain.markFailed()
 		return err
 	}
 	if err := errors.Join(out.certain.finish(), out.uncertain.finish()); err != nil {
