@@ -292,6 +292,12 @@ func TestMigrateFromConsul(t *testing.T) {
 	s.waitForOutput("consul kv put greeting hello", "Success!...")
 	s.want("consul kv put folder/; consul kv put -base64 binary AP8=", "Success!...", "Success!...")
 
+	// A held lock, a released one, and a semaphore stay behind.
+	s.want(`session=$(curl -s -X PUT $CONSUL_HTTP_ADDR/v1/session/create | jq -r .ID); `+
+		`consul kv put -acquire -session $session held owner`, "Success!...")
+	s.want("consul kv put -flags 3304740253564472344 released; consul kv put -flags 16210313421097356768 semaphore",
+		"Success!...", "Success!...")
+
 	s.runSection("From Consul")
 	wantStrings(t, target, map[string]string{"greeting": "hello", "folder/": "", "binary": "\x00\xff"})
 }
