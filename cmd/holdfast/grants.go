@@ -12,7 +12,8 @@ import (
 
 // This file parses grants, and catches the slips that make one mean something else than the operator intended. The
 // commands check them instead of the coordinators, because the slips come from the shell and from the syntax of the
-// flag, and because a restore must accept every stored grant.
+// flag, and because a restore must accept every stored grant. Only a missing $sub is also checked by the admin API,
+// from cluster version 5 on.
 
 // grantFlag is a value of --grant. It has the form VERBS:PREFIX, and permits those verbs for all keys with the prefix.
 type grantFlag struct{ access.Grant }
@@ -78,28 +79,18 @@ func (s sharedPrefixes) checkGranted(grants []access.Grant) error {
 	return nil
 }
 
-// undeclared returns the grants that would give all users of an issuer the same keys, and that s does not name.
-func (s sharedPrefixes) undeclared(grants []access.Grant) []access.Grant {
-	return slices.DeleteFunc(slices.Clone(grants), func(g access.Grant) bool {
-		return g.IsPersonal() || g.IsVoid() || slices.Contains(s, g.Prefix)
-	})
-}
-
 // checkDeclared returns an error if giving a role to the users of an issuer lets them share keys that s does not name.
 // held is the role that they have now. What that role already shares causes only a warning, so that repeating a
 // command, as for new keys of the issuer, keeps working.
 func (s sharedPrefixes) checkDeclared(t *terminal, issuer string, role, held access.Role) error {
-	grants := s.undeclared(role.Grants)
-	for _, g := range grants {
-		if g.Verbs&^held.VerbsFor(g) != 0 {
-			return exitErrorf(exitPrecondition, "role %s would let every user of issuer %s %v all keys with the prefix %q. "+
-				"If you meant $sub, run holdfast role set with the grant in single quotes, because a shell removes "+
-				"$sub otherwise. Only if all users are meant to share these keys, repeat the prefix in --shared",
-				role.Name, issuer, g.Verbs, g.Prefix)
-		}
+	if g, found := role.NewShare(&held, s); found {
+		return exitErrorf(exitPrecondition, "role %s would let every user of issuer %s %v all keys with the prefix %q. "+
+			"If you meant $sub, run holdfast role set with the grant in single quotes, because a shell removes "+
+			"$sub otherwise. Only if all users are meant to share these keys, repeat the prefix in --shared",
+			role.Name, issuer, g.Verbs, g.Prefix)
 	}
 
-	for _, g := range grants {
+	for _, g := range role.UndeclaredShares(s) {
 		fmt.Fprintf(t.err, "Warning: all users of issuer %s can still %v the keys with the prefix %q. "+
 			"Add $sub to the grant, or confirm the prefix with --shared.\n", issuer, g.Verbs, g.Prefix)
 	}

@@ -46,7 +46,7 @@ func (c *issuerSetCommand) Validate() error {
 
 // Run creates or replaces the issuer.
 func (c *issuerSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
-	issuer := adminjson.SetIssuer{Name: c.Name, Audience: c.Audience, Role: c.Role}
+	issuer := adminjson.SetIssuer{Name: c.Name, Audience: c.Audience, Role: c.Role, Shared: c.Shared}
 	if err := c.readKeys(t, &issuer); err != nil {
 		return usageError(err)
 	}

@@ -163,7 +163,7 @@ func (c *roleSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cl
 		return err
 	}
 
-	result, err := cluster.SetRole(ctx, role)
+	result, err := cluster.SetRole(ctx, role, shared...)
 	if err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (c *roleSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cl
 func checkSharingOfRole(
 	ctx context.Context, t *terminal, cluster *admin.Client, shared sharedPrefixes, role, old access.Role,
 ) error {
-	if len(shared.undeclared(role.Grants)) == 0 {
+	if len(role.UndeclaredShares(shared)) == 0 {
 		return nil
 	}
 

@@ -1,7 +1,9 @@
 package access
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/holdfast-io/holdfast/partition/database"
@@ -64,6 +66,55 @@ func (g Grant) checkVariable() error {
 // makes of "{$sub}".
 func (g Grant) hasMisspelledVariable() bool {
 	return strings.Contains(g.Prefix, "{sub}") || strings.Contains(g.Prefix, "{}")
+}
+
+// UndeclaredShares returns the grants that would give all subjects of an issuer the same keys, except for those with
+// a declared prefix.
+func (r *Role) UndeclaredShares(declared []string) []Grant {
+	return without(r.Grants, func(g *Grant) bool {
+		inJSON := string([]rune(g.Prefix)) // a request can declare a byte that is not UTF-8 only as U+FFFD
+		return g.IsPersonal() || g.IsVoid() || slices.Contains(declared, g.Prefix) || slices.Contains(declared, inJSON)
+	})
+}
+
+// NewShare returns the first of the UndeclaredShares that allows more than held, which is the role that the subjects
+// have now. Such a grant may be what a shell has left of one with $sub.
+func (r *Role) NewShare(held *Role, declared []string) (_ Grant, found bool) {
+	for _, g := range r.UndeclaredShares(declared) {
+		if g.Verbs&^held.VerbsFor(g) != 0 {
+			return g, true
+		}
+	}
+	return Grant{}, false
+}
+
+// CheckShares returns an error if a change gives the subjects of an issuer a NewShare.
+func (p *Policy) CheckShares(c Change, declared []string) error {
+	var role *Role
+	var heldName string
+	switch c := c.(type) {
+	case SetRole:
+		if slices.ContainsFunc(p.Issuers, func(i Issuer) bool { return i.Role == c.Role.Name }) {
+			role = &c.Role
+			heldName = c.Role.Name
+		}
+	case SetIssuer:
+		role, _ = p.Role(c.Issuer.Role)
+		if old, exists := p.Issuer(c.Issuer.Name); exists {
+			heldName = old.Role
+		}
+	}
+	if role == nil || role.Capability != NoCapability { // Apply rejects such a role for an issuer, with a better reason
+		return nil
+	}
+
+	held, _ := p.Role(heldName)
+	if g, found := role.NewShare(cmp.Or(held, &Role{}), declared); found {
+		return fmt.Errorf(`role %s would let every subject of its issuer %v all keys with the prefix %.80q; `+
+			`add $sub to the grant, or list the prefix in "shared" if they are meant to share these keys`,
+			role.Name, g.Verbs, g.Prefix)
+	}
+	return nil
 }
 
 // personalGrant is a parsed grant that has passed checkVariable.

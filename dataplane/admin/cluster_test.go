@@ -81,6 +81,45 @@ func TestRealServersUnderstandRequests(t *testing.T) {
 	want(admin.ErrPermissionDenied, errorOf(viewer.Tokens(ctx)))
 }
 
+func TestAPIRequiresDeclarationOfSharedPrefixes(t *testing.T) {
+	t.Parallel()
+	demo := startDemoCluster()
+	defer demo.stop()
+	c := demo.admin
+	ctx := t.Context()
+	key := must(signedtoken.GenerateKey())
+	role := func(prefixes ...string) access.Role {
+		r := access.Role{Name: "web"}
+		for _, prefix := range prefixes {
+			r.Grants = append(r.Grants, access.Grant{Prefix: prefix, Verbs: access.Read})
+		}
+		return r
+	}
+	issuer := func(shared ...string) adminjson.SetIssuer {
+		return adminjson.SetIssuer{Name: "login", Audience: "hf", Role: "web", Keys: key.KeySet(), Shared: shared}
+	}
+	want := func(class, err error) {
+		t.Helper()
+		if !errors.Is(err, class) {
+			t.Errorf("got %v, want %v", err, class)
+		}
+	}
+
+	want(nil, errorOf(c.SetRole(ctx, role("users/$sub/", "news/"))))
+	want(admin.ErrInvalid, errorOf(c.SetIssuer(ctx, issuer())))
+	want(nil, errorOf(c.SetIssuer(ctx, issuer("news/"))))
+
+	want(admin.ErrInvalid, errorOf(c.SetRole(ctx, role("users/", "news/"), "news/")))
+	want(nil, errorOf(c.SetRole(ctx, role("news/", "\xff\xfe/"), "\xff\xfe/")))
+
+	// What is shared already needs no declaration, and neither does a restore.
+	want(nil, errorOf(c.SetIssuer(ctx, issuer())))
+	want(nil, errorOf(c.SetRole(ctx, role("news/"))))
+	saved := &access.Policy{Issuers: must(c.Issuers(ctx)).Issuers, Roles: []access.Role{role("users/")}}
+	must(c.DeleteRole(ctx, "web", true /* force */))
+	want(nil, restore.Policy{Cluster: c, Applied: func(*adminjson.RBACPolicyResult) {}}.Merge(ctx, saved))
+}
+
 func TestRestoredPolicyKeepsWhatExists(t *testing.T) {
 	t.Parallel()
 	demo := startDemoCluster()

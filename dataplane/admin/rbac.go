@@ -52,9 +52,12 @@ func (c *Client) Roles(ctx context.Context) (*adminjson.Roles, error) {
 	return queryCoordinators[adminjson.Roles](ctx, c, "/v1/roles")
 }
 
-// SetRole creates or replaces a role.
-func (c *Client) SetRole(ctx context.Context, role Role) (*adminjson.RBACPolicyResult, error) {
-	request := adminjson.SetRole{Capability: role.Capability, Grants: role.Grants, Limits: role.Limits}
+// SetRole creates or replaces a role. If the role has an issuer, shared must list the new prefixes without $sub.
+func (c *Client) SetRole(ctx context.Context, role Role, shared ...string) (*adminjson.RBACPolicyResult, error) {
+	request := adminjson.SetRole{Capability: role.Capability, Grants: role.Grants, Limits: role.Limits, Shared: shared}
+	if err := c.dropUnsupportedShares(ctx, &request.Shared); err != nil {
+		return nil, err
+	}
 	return c.changePolicy(ctx, "/v1/roles/"+url.PathEscape(role.Name), request)
 }
 
@@ -70,7 +73,22 @@ func (c *Client) Issuers(ctx context.Context) (*adminjson.Issuers, error) {
 
 // SetIssuer creates or replaces an issuer of signed tokens.
 func (c *Client) SetIssuer(ctx context.Context, issuer adminjson.SetIssuer) (*adminjson.RBACPolicyResult, error) {
+	if err := c.dropUnsupportedShares(ctx, &issuer.Shared); err != nil {
+		return nil, err
+	}
 	return c.changePolicy(ctx, "/v1/issuers", issuer)
+}
+
+// dropUnsupportedShares clears the shared prefixes of a request below cluster version 5, which does not require them.
+func (c *Client) dropUnsupportedShares(ctx context.Context, shared *[]string) error {
+	if len(*shared) == 0 {
+		return nil
+	}
+	cluster, err := c.newestCluster(ctx)
+	if err == nil && cluster.ClusterVersion < partition.ClusterVersion5 {
+		*shared = nil
+	}
+	return err
 }
 
 // DeleteIssuer deletes an issuer, which invalidates all its tokens.
@@ -171,6 +189,9 @@ func (c *Client) AddUser(ctx context.Context, name, role string) (*adminjson.RBA
 
 // AddIssuer is to [Client.SetIssuer] what [Client.AddRole] is to SetRole.
 func (c *Client) AddIssuer(ctx context.Context, issuer adminjson.SetIssuer) (*adminjson.RBACPolicyResult, error) {
+	if err := c.dropUnsupportedShares(ctx, &issuer.Shared); err != nil {
+		return nil, err
+	}
 	return c.addToPolicy(ctx, "/v1/issuers", &issuer, &issuer.IfAbsent)
 }
 

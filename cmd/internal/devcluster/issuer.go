@@ -42,6 +42,7 @@ func AddIssuer(ctx context.Context, cluster *admin.Client, keyFile string) error
 	}
 
 	issuer := adminjson.SetIssuer{Name: IssuerName, Audience: IssuerAudience, Role: IssuerRole, Keys: key.KeySet()}
+	issuer.Shared = existing.PrefixesOf(IssuerRole) // the developer has chosen them
 	_, err = cluster.SetIssuer(ctx, issuer)
 	return err
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -31,7 +32,7 @@ func (s *Server) addRBACRoutes(r httpaccess.Routes) {
 	commands.Add("POST /v1/users/{id}/delete", httpaccess.CanAdmin, postPolicy(s, deleteUser))
 	commands.Add("POST /v1/tokens", httpaccess.CanAdmin, post(s, tokenCommand))
 	commands.Add("POST /v1/tokens/{id}/revoke", httpaccess.CanAdmin, postPolicy(s, revokeToken))
-	commands.Add("POST /v1/roles/{id}", httpaccess.CanAdmin, postPolicy(s, setRole))
+	commands.Add("POST /v1/roles/{id}", httpaccess.CanAdmin, post(s, s.roleCommand))
 	commands.Add("POST /v1/roles/{id}/delete", httpaccess.CanAdmin, postPolicy(s, deleteRole))
 	commands.Add("POST /v1/issuers", httpaccess.CanAdmin, post(s, s.issuerCommand))
 	commands.Add("POST /v1/issuers/delete", httpaccess.CanAdmin, postPolicy(s, deleteIssuer))
@@ -101,11 +102,6 @@ func deleteUser(name string, _ struct{}) access.Change {
 	return access.DeleteUser{Name: name}
 }
 
-func setRole(name string, body adminjson.SetRole) access.Change {
-	role := access.Role{Name: name, Capability: body.Capability, Grants: body.Grants, Limits: body.Limits}
-	return access.SetRole{Role: role, IfAbsent: body.IfAbsent}
-}
-
 func deleteRole(name string, body adminjson.DeleteRole) access.Change {
 	return access.DeleteRole{Name: name, Force: body.Force}
 }
@@ -126,6 +122,23 @@ func deleteIssuer(_ string, body adminjson.DeleteIssuer) access.Change {
 	return access.DeleteIssuer{Name: body.Name}
 }
 
+// roleCommand sets a role.
+func (s *Server) roleCommand(operation, name string, body adminjson.SetRole) (protocol.Message, error) {
+	role := access.Role{Name: name, Capability: body.Capability, Grants: body.Grants, Limits: body.Limits}
+	change := access.SetRole{Role: role, IfAbsent: body.IfAbsent}
+	return protocol.ChangeRBACPolicyRequest{Operation: operation, Change: change}, s.checkShares(change, body.Shared)
+}
+
+// checkShares rejects a change that would let the subjects of an issuer share a new prefix that the request does not
+// declare. Below cluster version 5 a client cannot declare one, because another coordinator may reject that field.
+func (s *Server) checkShares(change access.Change, declared []string) error {
+	p := s.FSM.RBACPolicy()
+	if p == nil || s.FSM.Map().ClusterVersion < partition.ClusterVersion5 {
+		return nil
+	}
+	return p.CheckShares(change, declared)
+}
+
 // issuerCommand sets an issuer. If the body contains no keys, the leader fetches them.
 func (s *Server) issuerCommand(operation, _ string, body adminjson.SetIssuer) (protocol.Message, error) {
 	issuer := access.Issuer{
@@ -144,7 +157,7 @@ func (s *Server) issuerCommand(operation, _ string, body adminjson.SetIssuer) (p
 		s.Commands.logSkippedKeys(issuer.Name, set.Skipped)
 	}
 	change := access.SetIssuer{Issuer: issuer, IfAbsent: body.IfAbsent}
-	return protocol.ChangeRBACPolicyRequest{Operation: operation, Change: change}, nil
+	return protocol.ChangeRBACPolicyRequest{Operation: operation, Change: change}, s.checkShares(change, body.Shared)
 }
 
 // tokenCommand adds a token. The caller generates the secret and sends only its hash.

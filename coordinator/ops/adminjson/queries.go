@@ -17,6 +17,19 @@ type Roles struct {
 	Roles []access.Role `json:"roles"`
 }
 
+// PrefixesOf returns the prefixes that a role grants, or nil if there is no such role.
+func (r *Roles) PrefixesOf(name string) (prefixes []string) {
+	for _, role := range r.Roles {
+		if role.Name != name {
+			continue
+		}
+		for _, g := range role.Grants {
+			prefixes = append(prefixes, g.Prefix)
+		}
+	}
+	return prefixes
+}
+
 // Issuers is the response to GET /v1/issuers.
 type Issuers struct {
 	Issuers []access.Issuer `json:"issuers"`

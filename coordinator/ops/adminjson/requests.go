@@ -83,6 +83,8 @@ type SetRole struct {
 	Capability access.Capability `json:"capability"`
 	Grants     []access.Grant    `json:"grants,omitempty"`
 	Limits     access.Limits     `json:"limits,omitzero"`
+	// Shared confirms the prefixes without $sub that all subjects of the role's issuer are meant to share.
+	Shared []string `json:"shared,omitempty"`
 	// IfAbsent rejects the command if the role exists. It requires cluster version 5.
 	IfAbsent bool `json:"if_absent,omitzero"`
 }
@@ -101,6 +103,8 @@ type SetIssuer struct {
 	KeysURL string `json:"keys_url,omitempty"`
 	// KeysCA contains PEM certificates that replace the system's CAs for KeysURL.
 	KeysCA string `json:"keys_ca,omitempty"`
+	// Shared confirms the role's prefixes without $sub that all subjects are meant to share.
+	Shared []string `json:"shared,omitempty"`
 	// IfAbsent rejects the command if the issuer exists. It requires cluster version 5.
 	IfAbsent bool `json:"if_absent,omitzero"`
 }
