@@ -88,6 +88,11 @@ func newS3Service(address, region string) (*s3Service, error) {
 
 // credentials looks in the same places as the AWS tools. It never falls back to an anonymous request.
 func (s *s3Service) credentials(ctx context.Context) (aws.Credentials, error) {
+	// The SDK prefers these keys too, but first fails on any broken profile in files that it then would not use.
+	if env, err := config.NewEnvConfig(); err == nil && env.Credentials.HasKeys() {
+		return env.Credentials, nil
+	}
+
 	current := s.config.Load()
 	if current == nil {
 		regionOfSTS := cmp.Or(*s.region.Load(), "us-east-1")

@@ -386,6 +386,16 @@ func TestProfileAssumesItsRole(t *testing.T) {
 	must(t, s.open(t, "&region=here").Put(t.Context(), "objects/a", nil))
 }
 
+func TestKeysInEnvironmentIgnoreBrokenProfiles(t *testing.T) {
+	useProfiles(t, "[default]\nrole_arn=arn:aws:iam::123456789012:role/other\nsource_profile=gone\n")
+	t.Setenv("AWS_ACCESS_KEY_ID", "static")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "s")
+
+	s := newStandIn(t)
+	s.acceptOnly(t, "static")
+	must(t, s.open(t, "&region=here").Put(t.Context(), "objects/a", nil))
+}
+
 func TestRotatedKeysNeedNoRestart(t *testing.T) {
 	path := useProfiles(t, "")
 	s := newStandIn(t)
