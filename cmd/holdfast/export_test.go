@@ -1,10 +1,13 @@
 package main
 
 import (
+	"io"
 	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func TestExportChecksSpaceFirst(t *testing.T) {
@@ -25,6 +28,25 @@ func TestExportChecksSpaceFirst(t *testing.T) {
 			if !strings.Contains(errOut, want) {
 				t.Errorf("got %q, want %q in it", errOut, want)
 			}
+		}
+	})
+}
+
+func TestFailedSnapshotNamesTheList(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Holdfast-Node", "n1")
+			if r.Method == http.MethodPost { // every step of the capture fails
+				w.WriteHeader(http.StatusServiceUnavailable)
+			}
+			io.WriteString(w, `{"nodes":[{"id":"n1"}],"settings":{"partitions":1}}`)
+		}))
+		defer server.Close()
+
+		code, _, errOut := execute(t, "", "export", "--server", server.URL)
+		if code != exitNotApplied || !strings.Contains(errOut, "--snapshot=false") {
+			t.Errorf("got exit code %d and %q, want %d and the way out", code, errOut, exitNotApplied)
 		}
 	})
 }
