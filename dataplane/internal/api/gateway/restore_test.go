@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"encoding/base64"
 	"strings"
 	"testing"
@@ -96,6 +97,31 @@ func TestRestoreEndsWatches(t *testing.T) {
 		n.watch(t, "GET", "/v1/watch?key=a", "", "Last-Event-ID", cursor).wantEnd("unavailable", 2, 10, cursor)
 		f.setMap(newFakeMap(3, 2, "n2"))
 		n.watch(t, "GET", "/v1/watch?key=a", "").want("synced")
+	})
+}
+
+// The node ends its watches only some time after its lists have begun to use the new map.
+func TestWatchSendsNoContentsIfRestoreBeginsMeanwhile(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n2")
+		f.values["restored"] = fakeValue{value: []byte("v"), sequence: 1}
+		f.watches.onPage = func(context.Context) error {
+			f.setMap(restoringMap())
+			return nil
+		}
+
+		w := startWatch(t, newBubbleGateway(t, f, Limits{}), "?prefix=&initial=true")
+		synctest.Wait()
+		w.end()
+		<-w.done
+
+		if got := w.Body.String(); strings.Contains(got, `"key":"restored"`) {
+			t.Errorf("the watch has sent a key of the restore: %s", got)
+		}
+		if got := w.Body.String(); !strings.Contains(got, `"reason":"unavailable"`) {
+			t.Errorf("got %s, want an end with the reason unavailable", got)
+		}
 	})
 }
 
