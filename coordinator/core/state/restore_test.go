@@ -64,7 +64,6 @@ func TestRestoreOnlyMovesForward(t *testing.T) {
 	}
 }
 
-// The copy of the coordinators' directories was made during a restore, which may have ended long ago.
 func TestRestoreBeginsWithFence(t *testing.T) {
 	t.Parallel()
 	for version, want := range map[partition.ClusterVersion]bool{partition.ClusterVersion4: false, partition.ClusterVersion5: true} {
@@ -87,6 +86,7 @@ func TestRestoreBeginsWithFence(t *testing.T) {
 	}
 }
 
+// The copy of the coordinators' directories was made during a restore, which may have ended long ago.
 func TestRestoreDoesNotContinueWithRecoveredMap(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
