@@ -1,8 +1,13 @@
 package admin_test
 
 import (
+	"context"
 	"errors"
+	"io"
+	"net"
+	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -118,6 +123,51 @@ func TestAPIRequiresDeclarationOfSharedPrefixes(t *testing.T) {
 	saved := &access.Policy{Issuers: must(c.Issuers(ctx)).Issuers, Roles: []access.Role{role("users/")}}
 	must(c.DeleteRole(ctx, "web", true /* force */))
 	want(nil, restore.Policy{Cluster: c, Applied: func(*adminjson.RBACPolicyResult) {}}.Merge(ctx, saved))
+}
+
+// withoutRoles is the transport to a coordinator that has not applied any role yet.
+type withoutRoles struct{ http.RoundTripper }
+
+func (w withoutRoles) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := w.RoundTripper.RoundTrip(r)
+	if err == nil && r.URL.Path == "/v1/roles" {
+		resp.Body.Close()
+		resp.Body = io.NopCloser(strings.NewReader(`{"roles":[]}`))
+		resp.ContentLength = -1
+	}
+	return resp, err
+}
+
+func TestRestoredIssuerSharesPrefixesThatLaggingCoordinatorLacks(t *testing.T) {
+	t.Parallel()
+	demo := startDemoCluster()
+	defer demo.stop()
+	ctx := t.Context()
+
+	role := access.Role{Name: "web", Grants: []access.Grant{{Prefix: "news/", Verbs: access.Read}}}
+	keys := must(signedtoken.GenerateKey()).KeySet()
+	must(demo.admin.SetRole(ctx, role))
+	must(demo.admin.SetIssuer(ctx, adminjson.SetIssuer{
+		Name: "login", Audience: "hf", Role: "web", Keys: keys, Shared: []string{"news/"},
+	}))
+	saved := &access.Policy{Issuers: must(demo.admin.Issuers(ctx)).Issuers, Roles: []access.Role{role}}
+	must(demo.admin.DeleteRole(ctx, "web", true /* force */))
+
+	direct := &http.Transport{DialTLSContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
+		raw, err := new(net.Dialer).DialContext(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return demo.admin.DataConfig().Certificates.ClientHTTP(ctx, raw, addr)
+	}}
+	defer direct.CloseIdleConnections()
+	lagging := must(admin.New(admin.Config{Servers: []string{"https://" + demo.servers[0]}, Transport: withoutRoles{direct}}))
+	defer lagging.Close()
+
+	policy := restore.Policy{Cluster: lagging, Applied: func(*adminjson.RBACPolicyResult) {}}
+	if err := policy.Merge(ctx, saved); err != nil {
+		t.Errorf("the saved policy was rejected: %v", err)
+	}
 }
 
 func TestRestoredPolicyKeepsWhatExists(t *testing.T) {
