@@ -227,7 +227,8 @@ func TestWriteRateChargesWhatIsLogged(t *testing.T) {
 		{"PATCH /v1/kv/@a?ttl=1h", 1},
 		{`POST /v1/batch {"operations":[` + touch("@a") + "," + touch("@h") + "," + touch("@none") + "]}", 2},
 		{`POST /v1/txn {"then":[` + touch("@a") + "," + touch("@b") + "," + touch("@h") + "]}", 3},
-		{`POST /v1/txn {"then":[` + touch("@a") + `],"else":[` + touch("@b") + "]}", 1},
+		{`POST /v1/txn {"then":[` + touch("@a") + `],"else":[` + touch("@b") + "]}", 2}, // the locks log both branches
+		{`POST /v1/txn {"then":[` + touch("@a") + `],"else":[` + touch("@a") + "]}", 1},
 		{`POST /v1/txn {"then":[{"op":"increment","key":"@none","delta":1},{"op":"delete","key":"@a"}]}`, 0},
 		{"EXPIRE @a 9999", 1},
 		{"PEXPIREAT @h " + fmt.Sprint(time.Now().Add(time.Hour).UnixMilli()), 1},
