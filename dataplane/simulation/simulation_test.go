@@ -177,6 +177,7 @@ func TestKnownSeeds(t *testing.T) {
 		{"a recovery missed a node without replicas, which then stayed out", 1799096840494795037},
 		{"an unsafe recovery chose a copy whose deletion was not yet synced", 1799099357008655534},
 		{"the last backup backed off while it waited for the operator", 1799404744153611478},
+		{"a repeated Prepare voted for a branch that its lock lacked", 1799420301559190604},
 	} {
 		t.Run(known.name, func(t *testing.T) {
 			t.Parallel()

@@ -95,13 +95,18 @@ func (r *replica) respondVote(op *Operation, vote *transaction.Vote, sequence ui
 }
 
 // respondToKnownPrepare reports whether a Prepare was logged before, and if so responds to it. Locked keys do not
-// change, so a second evaluation gives the same vote.
+// change, so a second evaluation normally gives the same vote. But StayedAbsent may fail without need in only one of
+// the two (R3). The try is then aborted, or the home could choose a branch whose writes the lock lacks (X1).
 func (r *replica) respondToKnownPrepare(op *Operation) bool {
 	lock := r.transactions.find(entry.Prepare, op.Part.Step.ID)
 	if lock != nil && lock.endedBy == noSequence {
-		if b, err := r.fillBallot(op); err != nil {
+		switch b, err := r.fillBallot(op); {
+		case err != nil:
 			r.reject(op, StorageFailed)
-		} else if b != nil {
+		case b == nil: // the host has taken the operation back
+		case !b.hasBranchesOf(lock.Lock()):
+			r.reject(op, Aborted)
+		default:
 			r.respondVote(op, b.vote, lock.Sequence)
 		}
 		return true
@@ -203,6 +208,11 @@ type ballot struct {
 	evaluation
 	vote *transaction.Vote
 	lock entry.Lock
+}
+
+// hasBranchesOf reports whether the same branches write as in an earlier evaluation of the same part.
+func (b *ballot) hasBranchesOf(earlier *entry.Lock) bool {
+	return len(b.lock.Then) == len(earlier.Then) && len(b.lock.Else) == len(earlier.Else)
 }
 
 // evaluatePart evaluates the part's checks and branches. It skips Then if a check fails here. It never skips Else,

@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // step returns an operation of a transaction that sets the keys to its number.
@@ -76,6 +77,32 @@ func TestLockedKeyWaitsThroughFailover(t *testing.T) {
 	c.ask(c.step("late retry", Prepare, 1, "a"), Aborted)
 	c.advance(time.Second)
 	c.wantLocked("a", false)
+}
+
+// A delete without effect makes the check fail only until that delete is applied.
+func TestRepeatedPrepareNeverVotesForBranchThatLockLacks(t *testing.T) { // X1
+	t.Parallel()
+	c := newServingCluster(t)
+	c.editMap(func(m *partition.Map) { m.ClusterVersion = partition.ClusterVersion5 })
+	absence := c.ask(c.operation("watch", Get, "a", ""), NotFound).Absence
+	prepare := func(tag string) Operation {
+		op := c.step(tag, Prepare, 1, "a")
+		op.Transaction.Checks = []transaction.Check{transaction.AbsentSince([]byte("a"), absence)}
+		op.Part.CheckIndexes = []int{0}
+		return op
+	}
+
+	c.nodes["n2"].stalled = true
+	deletion := c.operation("delete", Delete, "a", "")
+	deletion.Idempotency = &entry.Idempotency{ID: entry.IdempotencyID{1}}
+	c.do("n1", deletion)
+	c.do("n1", prepare("prepare"))
+
+	c.nodes["n2"].stalled = false
+	c.settle()
+	c.want("prepare", Voted)
+
+	c.ask(prepare("retry"), Aborted)
 }
 
 func TestPrepareDoesNotOvertakeWaitingOperation(t *testing.T) {
