@@ -2,7 +2,6 @@ package raftgroup
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -11,7 +10,6 @@ import (
 	"strconv"
 	"sync"
 	"time"
-	"unsafe"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/hashicorp/raft"
@@ -27,6 +25,7 @@ import (
 type checkedLog struct {
 	*raftboltdb.BoltStore // set by open, which must be called first
 	progress              *progressTracker
+	terms                 entryTerms // filled by verify, and changed only by the holder of writing
 
 	// writing is held across a write and its progress update. It also guards the fields below once Raft runs. Before
 	// that, a single goroutine creates or verifies the file, and needs no lock.
@@ -79,56 +78,19 @@ func (s *checkedLog) verify(snapshotIndex uint64) (state.RaftPosition, error) {
 		return state.RaftPosition{}, err
 	}
 
-	for index := snapshotIndex + 1; index <= lastIndex; index++ {
-		if err := s.GetLog(index, new(raft.Log)); err != nil {
+	firstIndex, err := s.FirstIndex()
+	if err != nil {
+		return state.RaftPosition{}, err
+	}
+	for index := min(firstIndex, snapshotIndex+1); index <= lastIndex; index++ {
+		var l raft.Log
+		if err := s.read(index, &l); err == nil {
+			s.terms.add(&l)
+		} else if index > snapshotIndex {
 			return state.RaftPosition{}, fmt.Errorf("entry %d: %w", index, err)
 		}
 	}
 	return s.position(lastIndex)
-}
-
-// entriesBucket is where raftboltdb stores the entries, by their big-endian index.
-const entriesBucket = "logs"
-
-// verifyNoEntryIsFreed fails if the search for an entry of a verified raft.db ends in a free page. A flipped bit in a
-// page ID can lead there, and that page may contain entries that a new leader has replaced, with valid checksums. The
-// entries before the snapshot count too, because a leader sends them to its followers.
-//
-// bbolt's own Tx.Check would notice that, but runs on a goroutine on which a damaged page crashes the process.
-func verifyNoEntryIsFreed(path string) error {
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, ReadOnly: true, PreLoadFreelist: true})
-	if err != nil {
-		return err
-	}
-	defer func() { _ = db.Close() }() // nothing was written
-
-	return db.View(func(tx *bbolt.Tx) error {
-		entries := tx.Bucket([]byte(entriesBucket))
-		if entries.Root() == 0 {
-			return nil // a small bucket has no pages of its own
-		}
-
-		first, _ := entries.Cursor().First()
-		last, _ := entries.Cursor().Last()
-		file := db.Info()
-		for index := binary.BigEndian.Uint64(first); index <= binary.BigEndian.Uint64(last); index++ {
-			stored := entries.Get(binary.BigEndian.AppendUint64(nil, index))
-			if len(stored) == 0 {
-				continue
-			}
-
-			// A value points into the memory map of the file, so its address reveals its page.
-			id := int(uintptr(unsafe.Pointer(&stored[0]))-file.Data) / file.PageSize
-			page, err := tx.Page(id)
-			if err != nil {
-				return err
-			}
-			if page == nil || page.Type == "free" {
-				return fmt.Errorf("entry %d is in page %d, which is not in use", index, id)
-			}
-		}
-		return nil
-	})
 }
 
 // checkReaches returns the log's last index, or an error if the log lacks the wanted entry or ends before it.
@@ -162,7 +124,7 @@ func (s *checkedLog) loadVote() error {
 // position returns the position of an entry, or zero if the log lacks the entry.
 func (s *checkedLog) position(index uint64) (state.RaftPosition, error) {
 	var l raft.Log
-	err := s.GetLog(index, &l)
+	err := s.read(index, &l)
 	if errors.Is(err, raft.ErrLogNotFound) {
 		return state.RaftPosition{}, nil
 	}
@@ -186,6 +148,18 @@ func entryChecksum(index uint64, l *raft.Log) []byte {
 
 // GetLog implements raft.LogStore.
 func (s *checkedLog) GetLog(index uint64, log *raft.Log) error {
+	if err := s.readCurrent(index, log); !errors.Is(err, errReplaced) {
+		return err
+	}
+
+	// The read may have overlapped a write, which changes the file before the terms.
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	return s.readCurrent(index, log)
+}
+
+// read reads an entry, and verifies its checksum.
+func (s *checkedLog) read(index uint64, log *raft.Log) error {
 	var l raft.Log
 	if err := s.BoltStore.GetLog(index, &l); err != nil {
 		return err
@@ -212,6 +186,10 @@ func (s *checkedLog) StoreLogs(logs []*raft.Log) error {
 	defer s.writing.Unlock()
 
 	last := s.progress.get().LastEntry
+	if err := s.checkNotReplaced(last.Index); err != nil {
+		return err
+	}
+
 	stored := make([]*raft.Log, len(logs))
 	for i, l := range logs {
 		stored[i] = new(*l) // Raft keeps using its own entry, which must not gain the checksum
@@ -222,6 +200,7 @@ func (s *checkedLog) StoreLogs(logs []*raft.Log) error {
 	if err := s.BoltStore.StoreLogs(stored); err != nil {
 		return err
 	}
+	s.terms.add(logs...)
 	return s.progress.update(func(p *progress) { p.LastEntry = last })
 }
 
@@ -230,6 +209,10 @@ func (s *checkedLog) StoreLogs(logs []*raft.Log) error {
 func (s *checkedLog) DeleteRange(from, to uint64) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
+
+	if err := s.checkNotReplaced(s.terms.indexes()...); err != nil { // a deletion merges pages
+		return err
+	}
 
 	last := s.progress.get().LastEntry.Index
 	deletesLastEntry := from <= last && last <= to
@@ -243,7 +226,12 @@ func (s *checkedLog) DeleteRange(from, to uint64) error {
 			return err
 		}
 	}
-	return s.BoltStore.DeleteRange(from, to)
+
+	if err := s.BoltStore.DeleteRange(from, to); err != nil {
+		return err
+	}
+	s.terms.delete(from, to)
+	return nil
 }
 
 // dropStaleEntries deletes the entries up to a snapshot, unless the log contains the snapshot's last entry. They may

@@ -15,6 +15,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -259,6 +260,54 @@ func TestReplacedEntriesNeverReturn(t *testing.T) {
 	if got, err := files.load(t); !errors.Is(err, ErrDataDirDamaged) {
 		t.Errorf("got error %v and\n%.300s\nwant damage to be reported", err, got)
 	}
+}
+
+func TestRunningCoordinatorNoticesReplacedEntries(t *testing.T) {
+	t.Parallel()
+	const last = 10
+	for name, use := range map[string]func(testStore) error{
+		"read":     func(s testStore) error { return s.log.GetLog(last, new(raft.Log)) },
+		"append":   func(s testStore) error { return s.appendEntries(2, last+1, last+1) },
+		"deletion": func(s testStore) error { return s.log.DeleteRange(1, 2) },
+	} {
+		dir := t.TempDir()
+		var replaced raft.Log
+		must(t, withStore(dir, func(s testStore) error {
+			must(t, s.appendEntries(1, 1, last), s.log.BoltStore.GetLog(last, &replaced))
+			return errors.Join(s.log.DeleteRange(last, last), s.appendEntries(2, last, last))
+		}))
+
+		must(t, withStore(dir, func(s testStore) error {
+			must(t, s.log.BoltStore.StoreLog(&replaced)) // the file now returns what a free page would
+			if err := use(s); !errors.Is(err, errReplaced) {
+				t.Errorf("%s: got %v, want %v", name, err, errReplaced)
+			}
+			return nil
+		}))
+	}
+}
+
+func TestReadBesideReplacementIsNoDamage(t *testing.T) {
+	t.Parallel()
+	must(t, withStore(t.TempDir(), func(s testStore) error {
+		ctx, stop := context.WithCancel(t.Context())
+		var reading sync.WaitGroup
+		defer reading.Wait()
+		defer stop()
+		reading.Go(func() {
+			for ctx.Err() == nil {
+				if err := s.log.GetLog(1, new(raft.Log)); err != nil && !errors.Is(err, raft.ErrLogNotFound) {
+					t.Error(err)
+					return
+				}
+			}
+		})
+
+		for term := range uint64(50) {
+			must(t, s.appendEntries(term+1, 1, 1), s.log.DeleteRange(1, 1))
+		}
+		return nil
+	}))
 }
 
 // findPages returns the IDs of two pages of raft.db: the root of the entries, and a free page that the next commits
