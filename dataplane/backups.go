@@ -146,6 +146,8 @@ func (n captureNode) Forward(
 	return n.links.Call(ctx, to, class, request, timeout)
 }
 
+func (n captureNode) LongestRoundTrip() time.Duration { return n.cluster.clock.LongestRoundTrip() }
+
 func (n captureNode) Hold(q *hold.Request) []hold.Reply { return n.replicas.executors.Hold(q) }
 
 func (n captureNode) Tail(id partition.ID) []*entry.Entry { return n.replicas.executors.Tail(id) }

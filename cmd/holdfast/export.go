@@ -136,7 +136,7 @@ func (c *exportCommand) exportSnapshot(ctx context.Context, t *terminal, cluster
 		return tempDirError(err)
 	case errors.Is(err, backup.ErrRejected):
 		return usageErrorf("%w; without a snapshot, the export may still work: %s", err, listAdvice)
-	case err != nil && ctx.Err() == nil: // a slow link prevents the hold of all primaries, but not a list
+	case err != nil && ctx.Err() == nil: // a stalling node prevents the hold of all primaries, but not a list
 		return w.abort(fmt.Errorf("%w; if a retry fails too, %s", err, listAdvice))
 	case err != nil:
 		return w.abort(err)

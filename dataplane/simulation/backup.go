@@ -22,6 +22,8 @@ const (
 	// slowHolds is the share of requests that a node handles late, while the initiator's timer is equally late. The
 	// initiator's timeout would otherwise hide a hold that has ended.
 	slowHolds = 0.15
+	// One in distantHolds requests has a longer limit.
+	distantHolds = 16
 )
 
 var (
@@ -113,10 +115,15 @@ func (p *process) askToHold(q hold.Request, reply func([]hold.Reply, error)) {
 		carry = func(_, _ int, arrive func()) { arrive() }
 	}
 
+	// A node may take the others for distant, and then holds for longer than they do.
+	if !w.healed && (q.ID+uint64(to))%distantHolds == 0 {
+		q.RoundTrip = 2 * hold.UsualLimit
+	}
+
 	timeout := q.Timeout()
 	delay := time.Duration(0)
 	if !w.healed && w.chance(slowHolds) {
-		delay = w.between(0, 5*replica.MaxHold)
+		delay = w.between(0, 5*hold.UsualLimit)
 		timeout += delay
 	}
 	p.later(timeout, func() { replyOnce(nil, errNoReply) })

@@ -18,6 +18,8 @@ const (
 	maxAge = 10 * time.Second
 	// driftDivisor lets a measurement lose 0.1 ms of precision per second, because clocks run at different rates.
 	driftDivisor = 10_000
+	// roundTripDivisor lets a server's round trip rise by only 20 ms per second, so a pause does not make it distant.
+	roundTripDivisor = 50
 	// refreshInterval limits how often the measurements are sorted.
 	refreshInterval = 100 * time.Millisecond
 
@@ -82,6 +84,12 @@ func (b bounds) intersect(other bounds) bounds {
 	return b
 }
 
+// measurement is what the probes have shown about another server.
+type measurement struct {
+	bounds
+	roundTrip time.Duration
+}
+
 // Clock is one server's view of the cluster time. It is safe for concurrent use. The methods that read the time or
 // wait for it treat a nil Clock as the local wall clock.
 type Clock struct {
@@ -90,8 +98,8 @@ type Clock struct {
 	// median caches the result of refresh. It is nil when it must be computed again.
 	median atomic.Pointer[bounds]
 
-	mu     sync.Mutex        // guards others, and serializes the changes of median
-	others map[Server]bounds // the measured clocks of the other servers
+	mu     sync.Mutex             // guards others, and serializes the changes of median
+	others map[Server]measurement // the measured clocks of the other servers
 
 	isConfirmed  atomic.Bool // the result of checkConfirmation
 	confirmation struct {
@@ -104,7 +112,7 @@ type Clock struct {
 }
 
 // New returns a clock that follows the local one until it has measurements. It is unconfirmed until Expect is called.
-func New(self Server) *Clock { return &Clock{self: self, others: map[Server]bounds{}} }
+func New(self Server) *Clock { return &Clock{self: self, others: map[Server]measurement{}} }
 
 // SimulateSkew makes the local wall clock appear to be ahead. It is for tests, whose servers share one machine.
 func (c *Clock) SimulateSkew(ahead time.Duration) { c.skew.Store(int64(ahead)) }
@@ -172,18 +180,35 @@ func (c *Clock) record(server Server, reading, sentAt time.Time) {
 	defer c.mu.Unlock()
 	now := time.Now()
 	reading = reading.Round(0) // strip the monotonic reading
-	measured := bounds{at: now, earliest: reading, latest: reading.Add(now.Sub(sentAt))}
+	roundTrip := now.Sub(sentAt)
+	measured := bounds{at: now, earliest: reading, latest: reading.Add(roundTrip)}
+
+	previous, isKnown := c.others[server]
+	if isKnown {
+		roundTrip = min(roundTrip, previous.roundTrip+now.Sub(previous.at)/roundTripDivisor)
+	}
 
 	// Earlier measurements narrow the bounds, so a delayed reply does no harm. If they contradict the new one,
 	// the server's clock was set.
-	known, isKnown := c.others[server]
-	known = known.advancedTo(now)
+	known := previous.advancedTo(now)
 	if isKnown && known.overlaps(measured) {
 		measured = measured.intersect(known)
 	} else {
 		c.median.Store(nil) // a clock that is new or was set may move the median
 	}
-	c.others[server] = measured
+	c.others[server] = measurement{bounds: measured, roundTrip: roundTrip}
+}
+
+// LongestRoundTrip returns the round trip to the most distant node.
+func (c *Clock) LongestRoundTrip() (longest time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for server, m := range c.others {
+		if !server.IsCoordinator && time.Since(m.at) <= maxAge {
+			longest = max(longest, m.roundTrip)
+		}
+	}
+	return longest
 }
 
 // Agreeing counts the clocks that are within a tolerance of the cluster time, including the local one.
@@ -310,12 +335,12 @@ func (c *Clock) refresh() *bounds {
 
 	early := []vote{{distantPast, c.self.weight()}}
 	late := []vote{{distantFuture, c.self.weight()}}
-	for server, b := range c.others {
-		if now.Sub(b.at) > maxAge {
+	for server, m := range c.others {
+		if now.Sub(m.at) > maxAge {
 			delete(c.others, server)
 			continue
 		}
-		b = b.advancedTo(now)
+		b := m.advancedTo(now)
 		early = append(early, vote{b.earliest, server.weight()})
 		late = append(late, vote{b.latest, server.weight()})
 	}

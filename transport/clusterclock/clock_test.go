@@ -165,3 +165,36 @@ func TestMajorityTime(t *testing.T) {
 		})
 	}
 }
+
+func TestLongestRoundTrip(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(named("n1"))
+		probe := func(server Server, roundTrip time.Duration) {
+			sentAt := time.Now()
+			<-time.After(roundTrip)
+			c.Observe(server, time.Now(), sentAt)
+		}
+		want := func(when string, want time.Duration) {
+			t.Helper()
+			if got := c.LongestRoundTrip(); got != want {
+				t.Errorf("%s: got %v, want %v", when, got, want)
+			}
+		}
+
+		probe(Server{ID: "c1", IsCoordinator: true}, time.Second)
+		probe(named("n2"), time.Millisecond)
+		want("with a distant coordinator", time.Millisecond)
+
+		probe(named("n2"), 3*time.Second)
+		want("after a pause", 61*time.Millisecond)
+
+		for range 50 {
+			probe(named("n2"), 300*time.Millisecond)
+		}
+		want("after the link became slow", 300*time.Millisecond)
+
+		<-time.After(2 * maxAge)
+		want("after the node is gone", 0)
+	})
+}

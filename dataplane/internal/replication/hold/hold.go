@@ -14,8 +14,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// resumeTimeout is how long the caller waits for the reply to a resume, which confirms that the node's holds lasted.
-const resumeTimeout = 2 * time.Second
+const (
+	// UsualLimit is how long a hold lasts without a resume, unless the nodes are far apart (B3).
+	UsualLimit = 200 * time.Millisecond
+	// maxLimit caps that time between distant nodes.
+	maxLimit = time.Second
+	// resumeTimeout is how long the caller waits for the reply to a resume, which confirms that the node's holds lasted.
+	resumeTimeout = 2 * time.Second
+)
 
 // Request asks a node to hold its primaries, which stops their commits, or to resume them. The caller delivers each
 // request at most once.
@@ -24,7 +30,13 @@ type Request struct {
 	ID         uint64 // the random ID of the attempt, which a hold and its resume share
 	IsResume   bool
 	Partitions []partition.ID
+	// RoundTrip is the round trip to the most distant node. It is not sent: caller and receiver each set their own.
+	RoundTrip time.Duration
 }
+
+// limit returns how long a hold lasts without a resume. The resume waits for the node that is farthest from the caller,
+// which can be twice as far as any node is from the receiver.
+func (q *Request) limit() time.Duration { return min(max(2*q.RoundTrip, UsualLimit), maxLimit) }
 
 // Timeout returns how long the caller waits for the replies to the request. A later reply to a hold is of no
 // use, because the holds of the other nodes have ended.
@@ -32,7 +44,7 @@ func (q *Request) Timeout() time.Duration {
 	if q.IsResume {
 		return resumeTimeout
 	}
-	return replica.MaxHold
+	return q.limit()
 }
 
 // Reply is a node's result for one partition of a request.
@@ -50,7 +62,7 @@ func (q *Request) Reply(
 		return Reply{Result: g.Resume(now, q.ID, id)}
 	}
 
-	point, result := g.Hold(now, q.ID, id)
+	point, result := g.Hold(now, q.ID, id, q.limit())
 
 	// A new primary without enough in-sync replicas cannot apply the tail of its log. The point includes the tail,
 	// because an earlier primary may have acknowledged those entries (B4).

@@ -13,12 +13,9 @@ import (
 // Resume confirms that position only if the hold is still in place and the primary's lease is valid. Without the lease,
 // another primary could have committed in the meantime (B2).
 //
-// A hold stops only commits, and expires after MaxHold, so a failed backup cannot stop the writes (B3). A primary that
+// A hold stops only commits, and expires after a limit, so a failed backup cannot stop the writes (B3). A primary that
 // cannot commit its no-op entry is stranded. The backup then includes that primary's unapplied entries (its tail),
 // because they may be the last copy of acknowledged writes (B4).
-
-// MaxHold is how long a hold lasts without a Resume, on the node's own clock. The next tick then commits (B3).
-const MaxHold = 200 * time.Millisecond
 
 // Point is the state of a partition at one point in time.
 type Point struct {
@@ -55,6 +52,7 @@ func (h HoldResult) String() string { return holdResultNames[h] }
 type hold struct {
 	id    uint64
 	since Time
+	limit time.Duration // how long the hold lasts without a Resume; the next tick then commits (B3)
 }
 
 func (h hold) isActive() bool { return h != hold{} }
@@ -85,9 +83,9 @@ func (g *ExecutorGroup) Decisions(p partition.ID) []entry.Decision {
 	return u.Decisions()
 }
 
-// Hold stops the commits of a serving or stranded primary until Resume, and returns its applied state (B1). The
-// host must add the Tail in the same step, and pass each ID to a partition at most once.
-func (g *ExecutorGroup) Hold(now Time, id uint64, p partition.ID) (Point, HoldResult) {
+// Hold stops the commits of a serving or stranded primary until Resume or the limit, and returns its applied state
+// (B1). The host must add the Tail in the same step, and pass each ID to a partition at most once.
+func (g *ExecutorGroup) Hold(now Time, id uint64, p partition.ID, limit time.Duration) (Point, HoldResult) {
 	g.advanceClock(now)
 	r := g.replicas[p]
 	switch {
@@ -98,7 +96,7 @@ func (g *ExecutorGroup) Hold(now Time, id uint64, p partition.ID) (Point, HoldRe
 	}
 
 	r.wake()
-	r.hold = hold{id: id, since: g.now}
+	r.hold = hold{id: id, since: g.now, limit: limit}
 	applied, _ := r.log.position(r.applied) // the log is never trimmed beyond the applied entry
 	return Point{Lineage: r.lineage, Position: applied, Hash: r.state.Hash(), Now: r.loggedNow()}, Held
 }

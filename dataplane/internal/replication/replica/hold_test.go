@@ -7,13 +7,15 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
+const holdLimit = 200 * time.Millisecond
+
 // heldCluster returns a cluster whose primary n1 is held with the ID 7, and has a write "put" that waits.
 func heldCluster(t *testing.T) *cluster {
 	t.Helper()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.advance(time.Second) // the primary is quiescent
-	point, result := c.nodes["n1"].group.Hold(c.now, 7, 0)
+	point, result := c.nodes["n1"].group.Hold(c.now, 7, 0, holdLimit)
 	if result != Held {
 		t.Fatalf("hold: got %q, want %q", result, Held)
 	}
@@ -45,10 +47,10 @@ func TestHoldStopsOnlyCommits(t *testing.T) { // B1
 	c.do("n1", c.operation("get", Get, "k", ""))
 	c.want("get", NotFound)
 
-	if _, got := c.nodes["n1"].group.Hold(c.now, 8, 0); got != HoldBusy {
+	if _, got := c.nodes["n1"].group.Hold(c.now, 8, 0, holdLimit); got != HoldBusy {
 		t.Errorf("second hold: got %q, want %q", got, HoldBusy)
 	}
-	if _, got := c.nodes["n2"].group.Hold(c.now, 7, 0); got != HoldNotServing {
+	if _, got := c.nodes["n2"].group.Hold(c.now, 7, 0, holdLimit); got != HoldNotServing {
 		t.Errorf("hold of a secondary: got %q, want %q", got, HoldNotServing)
 	}
 
@@ -61,9 +63,9 @@ func TestHoldStopsOnlyCommits(t *testing.T) { // B1
 func TestHoldEndsWithoutResume(t *testing.T) { // B3
 	t.Parallel()
 	c := heldCluster(t)
-	c.advance(MaxHold / 2)
+	c.advance(holdLimit / 2)
 	c.wantNoResponse("put")
-	c.advance(MaxHold)
+	c.advance(holdLimit)
 	c.want("put", Done)
 	c.wantResume(7, HoldOver)
 }
@@ -99,8 +101,8 @@ func TestStrandedPrimaryIsHeldWithItsTail(t *testing.T) { // B4
 	c.advance(3 * time.Second)
 
 	g := c.nodes["n2"].group
-	for pause, want := range map[time.Duration]HoldResult{0: Held, 2 * MaxHold: HoldOver} {
-		point, result := g.Hold(c.now, 8, 0)
+	for pause, want := range map[time.Duration]HoldResult{0: Held, 2 * holdLimit: HoldOver} {
+		point, result := g.Hold(c.now, 8, 0, holdLimit)
 		if result != Held {
 			t.Fatalf("hold: got %q, want %q", result, Held)
 		}
@@ -123,7 +125,7 @@ func TestHoldHasCommitRecordsOfItsPosition(t *testing.T) { // B5
 	c := newServingCluster(t)
 	c.ask(c.step("committed", Decide, 1, "a"), Done)
 
-	c.nodes["n1"].group.Hold(c.now, 7, 0)
+	c.nodes["n1"].group.Hold(c.now, 7, 0, holdLimit)
 	c.do("n1", c.step("forget", Forget, 1))
 	c.do("n1", c.step("uncommitted", Decide, 2, "b"))
 	if got := c.nodes["n1"].group.Decisions(0); len(got) != 1 || got[0].ID.Counter != 1 {
@@ -134,7 +136,7 @@ func TestHoldHasCommitRecordsOfItsPosition(t *testing.T) { // B5
 	c.kill("n3")
 	c.setPrimary("n2", "n2")
 	c.advance(3 * time.Second)
-	c.nodes["n2"].group.Hold(c.now, 8, 0)
+	c.nodes["n2"].group.Hold(c.now, 8, 0, holdLimit)
 	if got := c.nodes["n2"].group.Decisions(0); len(got) != 1 || got[0].ID.Counter != 2 {
 		t.Errorf("got %v, want the commit record of the tail", got)
 	}
