@@ -67,7 +67,7 @@ func (k kubernetes) useNamespace(t *testing.T) {
 // follow runs the block of commands in containers.md that begins with the given words. replacements are pairs of old and new text.
 func (k kubernetes) follow(t *testing.T, beginning string, replacements ...string) string {
 	t.Helper()
-	replacements = append(replacements, "registry.example.com/holdfast:0.7.0", imageName)
+	replacements = append(replacements, "registry.example.com/holdfast:0.8.0", imageName)
 	return run(t, k.shell(strings.NewReplacer(replacements...).Replace(documented(t, "containers.md", beginning))))
 }
 
