@@ -31,21 +31,26 @@ func TestCaptureOfDistantRegions(t *testing.T) {
 	})
 }
 
-func TestDistantCallerCopiesMoreSmallPartitionsAtOnce(t *testing.T) {
+func TestDistantCallerCopiesOnlySmallClusterFaster(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		const partitions, roundTrip = 128, 300 * time.Millisecond
-		c := newCluster(t, 3, partitions)
-		c.putAll(0, 20, "n1")
-		var call capture.Call = func(ctx context.Context, request []byte) ([]byte, error) {
-			<-time.After(roundTrip)
-			return c.captureCall("n1")(ctx, request)
-		}
+	const partitions, roundTrip = 128, 300 * time.Millisecond
+	for dataBytes, wantsFast := range map[int64]bool{0: false, 1 << 20: true, 1 << 30: false} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 3, partitions)
+			c.putAll(0, 20, "n1")
+			call := func(ctx context.Context, request []byte) ([]byte, error) {
+				<-time.After(roundTrip)
+				return c.captureCall("n1")(ctx, request)
+			}
 
-		began := time.Now()
-		c.capture(call, 0, nil, nil)
-		if got := int(time.Since(began) / roundTrip); got > 12 {
-			t.Errorf("the capture took %d round trips, want at most 12", got)
-		}
-	})
+			began := time.Now()
+			_, err := capture.Run(t.Context(), call, capture.Options{DataBytes: dataBytes}, func(capture.Piece) error { return nil })
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := int(time.Since(began) / roundTrip); (got < partitions/8) != wantsFast {
+				t.Errorf("with %d bytes, the capture took %d round trips", dataBytes, got)
+			}
+		})
+	}
 }

@@ -21,6 +21,8 @@ type remoteSource struct {
 	nodes   []*admin.Server
 	current atomic.Int64 // the index of the node in use, which advances when a request fails
 	clock   backup.Clock // the cluster time at the start, which names the backup
+
+	dataBytes int64 // see CaptureOptions.DataBytes
 }
 
 func newRemoteSource(ctx context.Context, cluster *admin.Client) (*remoteSource, error) {
@@ -81,6 +83,7 @@ func (s *remoteSource) fetchMetadata(ctx context.Context) (*admin.BackupMetadata
 func (s *remoteSource) Capture(
 	ctx context.Context, options backup.CaptureOptions, write func(backup.Piece) error,
 ) (*backup.CaptureResult, error) {
+	options.DataBytes = s.dataBytes
 	result, err := backup.Capture(ctx, s.send, options, write)
 	if err != nil {
 		return nil, err

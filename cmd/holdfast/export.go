@@ -122,7 +122,12 @@ func (c *exportCommand) exportSnapshot(ctx context.Context, t *terminal, cluster
 		return tempDirError(err)
 	}
 	defer func() { _ = temporary.Close() }() // the export does not depend on it
-	if err := checkSpaceForSnapshot(ctx, cluster, temporary); err != nil {
+
+	// If the caller may not view the size, the copy itself detects a full disk.
+	if size, err := cluster.DataBytes(ctx); err == nil {
+		source.dataBytes = size
+	}
+	if err := checkSpaceForSnapshot(temporary, source.dataBytes); err != nil {
 		return tempDirError(err)
 	}
 
@@ -148,14 +153,13 @@ func (c *exportCommand) exportSnapshot(ctx context.Context, t *terminal, cluster
 	return nil
 }
 
-// checkSpaceForSnapshot fails if the cluster's keys and values exceed the free space. If the caller may not view
-// their size, the copy itself detects a full disk.
-func checkSpaceForSnapshot(ctx context.Context, cluster *admin.Client, temporary *bucket.Temporary) error {
+// checkSpaceForSnapshot fails if the cluster's keys and values exceed the free space.
+func checkSpaceForSnapshot(temporary *bucket.Temporary, size int64) error {
 	free, err := temporary.FreeSpace()
 	if err != nil {
 		return err
 	}
-	if size, err := cluster.DataBytes(ctx); err == nil && size > free {
+	if size > free {
 		return fmt.Errorf("the keys have %v, but only %v is free", byteSize(size), byteSize(free))
 	}
 	return nil

@@ -61,6 +61,8 @@ type Options struct {
 	// BufferBytes limits the entries that Run buffers, and determines how many requests it keeps in flight. Zero means
 	// MaxBufferBytes.
 	BufferBytes int
+	// DataBytes is the size of all keys and values, or 0 if it is unknown. Run copies a small cluster faster.
+	DataBytes int64
 	// Now, if set, is the clock of Result.Time, by which a restore will choose among points. A hold is then repeated
 	// if the caller was paused before it could read the clock.
 	Now func() (_ time.Time, isConfirmed bool)

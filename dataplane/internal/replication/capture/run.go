@@ -176,10 +176,8 @@ func (r *run) emit(p Piece) {
 func (r *run) fetchFirstLayout() (layout, error) {
 	deadline := time.Now().Add(startTimeout)
 	for {
-		began := time.Now()
 		response, err := r.ask(r.ctx, &request{kind: kindLayout})
 		if err == nil {
-			r.roundTrip = time.Since(began)
 			return response.layout, nil
 		}
 

@@ -17,10 +17,10 @@ const (
 	maxTransfers = 8
 	// maxTransfersPerNode is how many of them one node sends. A cold file is read faster if the page cache has room.
 	maxTransfersPerNode = 4
-	// A distant caller would spend a round trip on every maxTransfers partitions, however small they are. Each
-	// distanceStep of its round trip therefore adds the two limits once more, up to maxDistantFactor times.
-	distanceStep     = 25 * time.Millisecond
-	maxDistantFactor = 4
+	// With up to smallClusterBytes of data, no snapshot is large or stays open for long, so these two limits rise by
+	// smallClusterFactor. A distant caller would otherwise spend most of its time on round trips.
+	smallClusterBytes  = 16 << 20
+	smallClusterFactor = 4
 	// maxBytesInFlight limits the expected size of the requested pieces. A piece can be large because it ends with a
 	// whole value, and the nodes on its way copy it several times.
 	maxBytesInFlight = maxLargePieces * largestPiece
@@ -42,8 +42,6 @@ type snapshots struct {
 	transfers      []*transfer      // the snapshots being read, least recently served first
 	throttledUntil time.Time        // when the rate limit allows the next request
 	pieceBytes     int              // a decaying maximum of the recent piece sizes; zero before the first piece
-	roundTrip      time.Duration    // how long the first request took
-	areSmall       bool             // the latest piece was a whole snapshot
 }
 
 // transfer is a snapshot that is being read.
@@ -67,30 +65,25 @@ func (r *run) beginTransfers(now time.Time) {
 		allowedByRate := int(max(1, r.Rate/minTransferRate))
 		limit = min(limit, allowedByRate)
 	}
-	factor := r.distanceFactor()
+	limitPerNode := maxTransfersPerNode
+	if r.DataBytes > 0 && r.DataBytes <= smallClusterBytes {
+		limit *= smallClusterFactor
+		limitPerNode *= smallClusterFactor
+	}
 
-	for len(r.transfers) < factor*limit && len(r.waiting) > 0 {
+	for len(r.transfers) < limit && len(r.waiting) > 0 {
 		c := r.waiting[0]
 		if now.Before(c.retryAt) {
 			return
 		}
 		r.chooseSource(c) // its node may have failed meanwhile
-		if r.countTransfers(c.source) >= factor*maxTransfersPerNode {
+		if r.countTransfers(c.source) >= limitPerNode {
 			return
 		}
 
 		r.waiting = r.waiting[1:]
 		r.transfers = append(r.transfers, &transfer{copy: c, source: c.source, session: rand.Uint64()})
 	}
-}
-
-// distanceFactor returns by how much the limits of concurrent snapshots rise. They protect a node from snapshots that
-// stay open, whereas a snapshot of one piece is closed before its reply leaves.
-func (s *snapshots) distanceFactor() int {
-	if !s.areSmall || s.pieceBytes > maxPieceBytes/maxDistantFactor {
-		return 1
-	}
-	return min(1+int(s.roundTrip/distanceStep), maxDistantFactor)
 }
 
 // requestPieces begins snapshots, and asks for their next pieces as far as the rate allows.
@@ -179,7 +172,6 @@ func (r *run) takePiece(t *transfer, response *reply, err error) {
 	t.pieces++
 	c.failingSince = time.Time{}
 	t.failingSince = time.Time{}
-	r.areSmall = isFirst && t.chunks.IsComplete()
 
 	// An unfinished transfer moves to the end of the list, so that the others are served first.
 	r.transfers = slices.Delete(r.transfers, index, index+1)
