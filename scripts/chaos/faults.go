@@ -125,7 +125,8 @@ func (c *faultsCommand) newTrial(only *kind) trial {
 		}
 		if c.Rented {
 			o.Machine = &machine.Rented
-			o.NodeFlags = append(o.NodeFlags, "--memtable-size", "256KiB") // a written key is soon only in its file
+			o.NodeFlags = append(o.NodeFlags, "--memtable-size", "256KiB")   // a written key is soon only in its file
+			o.NodeFlags = append(o.NodeFlags, "--redis-script-workers", "1") // this little memory would disable scripts
 		}
 		if only.configure != nil {
 			only.configure(o)
