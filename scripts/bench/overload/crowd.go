@@ -87,14 +87,7 @@ func (c *crowdCommand) Run(ctx context.Context) error {
 		if errs != nil || !c.Publish {
 			return errs
 		}
-		section := "make crowd"
-		if c.Limit == 0 {
-			section += ", no memory limit"
-		}
-		if c.Drained {
-			section += ", drained node"
-		}
-		return results.Publish(results.Page, section, summary.String())
+		return results.Publish(results.Page, "make crowd", summary.String())
 	})
 }
 
