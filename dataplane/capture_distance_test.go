@@ -12,13 +12,13 @@ import (
 func TestCaptureOfDistantRegions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const keys = 20
+		const keys, roundTrip = 20, 480 * time.Millisecond // just below the documented limit
 		c := newCluster(t, 3, 8)
 		c.putAll(0, keys, "n1")
 		for _, from := range []string{"n1", "n2", "n3"} {
 			for _, to := range []string{"n1", "n2", "n3"} {
 				if from != to {
-					c.network.Delay(from, to, 150*time.Millisecond)
+					c.network.Delay(from, to, roundTrip/2)
 				}
 			}
 		}
@@ -27,6 +27,12 @@ func TestCaptureOfDistantRegions(t *testing.T) {
 		values, _ := c.capture(c.captureCall("n1"), 0, nil, nil).contents(t)
 		if len(values) != keys {
 			t.Errorf("got %d keys, want %d", len(values), keys)
+		}
+
+		// A scheduled backup also limits how long it may take to find its point in time.
+		scheduled := capture.Options{Now: func() (time.Time, bool) { return time.Now(), true }}
+		if _, err := capture.Run(t.Context(), c.captureCall("n1"), scheduled, func(capture.Piece) error { return nil }); err != nil {
+			t.Errorf("a scheduled backup: %v", err)
 		}
 	})
 }
