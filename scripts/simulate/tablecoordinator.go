@@ -204,7 +204,7 @@ var testedRules = map[test][]rule{
 	{"dataplane/simulation/walk", "^TestWalk$/^transactions$", failedWalk}:                          transactionWalkRules,
 	{"dataplane/simulation/walk", "^TestWalk$/^replication$", failedWalk}:                           walkRules,
 	{"dataplane/simulation", "^TestCompetingTransactions", failedTest}:                              lockOrderRules,
-	{replicaDir, "^TestLateDuplicateOfClosedRequest", failedTest}:                                   lateDuplicateRules,
+	{replicaDir, "^TestLateDuplicateOfClosedRequest|^TestSessionStays", failedTest}:                 lateDuplicateRules,
 	{replicaDir, "Slow|Stall", failedTest}:                                                          slowNodeRules,
 	{stateDir, "^TestRemovalIsRejectedAfterUndrain$", failedTest}:                                   lateRemovalRules,
 	{"dataplane/simulation", "^TestNoWriteCrossesAFence", failedTest}:                               fenceRules,
