@@ -305,6 +305,9 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	runBackup(t, c.Nodes, 0, "already complete", "restore", dir, "a")
 
 	mustRun(t, c.Nodes, "delete", "--prefix", "data/", "--yes")
+	// Until the deletes are flushed, a list passes over all old values, and the first one may have to read them from
+	// disk. On a busy machine that takes longer than the restore waits for its own list.
+	checkFilled(t, c, "data/", 0)
 	flipBit()
 	runBackup(t, c.Nodes, 1, "damaged", "restore", dir, "a")
 	runBackup(t, c.Nodes, 0, "may lack some of the backup's keys", "restore", dir, "a", "--abort")
