@@ -145,9 +145,17 @@ func (c *coldReads) add(before, after cluster.Metrics) {
 	}
 }
 
-// checkEnough prints the sums, and returns an error if the checked keys were rarely read from the disks.
+func (c *coldReads) String() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return fmt.Sprintf("cold reads of checked keys: %.0f for requests, %.0f for lists", c.sums["request"], c.sums["list"])
+}
+
+// checkEnough returns an error if the checked keys were rarely read from the disks. That depends on the faults,
+// because nothing is evicted while a snapshot is sent.
 func (c *coldReads) checkEnough() error {
-	fmt.Printf("cold reads of checked keys: %.0f for requests, %.0f for lists\n", c.sums["request"], c.sums["list"])
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for reader, want := range wantedColdReads {
 		if c.sums[reader] < want {
 			return inconclusive("%s{reader=%q} rose by %.0f, want at least %.0f", coldReadsMetric, reader, c.sums[reader], want)

@@ -205,9 +205,9 @@ func (t *faultsTest) run(ctx context.Context) error {
 		return err
 	}
 	if f.Rented {
-		err = t.cold.checkEnough()
+		fmt.Println(t.cold)
 	}
-	return cmp.Or(err, t.checkEnough(), t.checkEnoughOfEach(findings))
+	return cmp.Or(t.checkEnough(), t.checkEnoughOfEach(findings))
 }
 
 // injectUnderLoad returns when the cluster has recovered from the last fault, and all clients have stopped.
@@ -311,9 +311,15 @@ func (t *faultsTest) checkService(ctx context.Context, watching *workload.Watchi
 	return watching.Await(ctx, "chaos-", t.flags.Partitions, t.workload.WriteLast(finalClient))
 }
 
-// checkEnough returns an error if too little happened: fewer than 1000 acknowledged writes, or
+// checkEnough returns an error if too little happened: too few cold reads, fewer than 1000 acknowledged writes, or
 // fewer than five faults a minute. A long kind is one fault.
 func (t *faultsTest) checkEnough() error {
+	if t.flags.Rented {
+		if err := t.cold.checkEnough(); err != nil {
+			return err
+		}
+	}
+
 	wantWrites := 1000
 	wantFaults := max(2, int(t.flags.Duration/(12*time.Second)))
 	if t.only.isLong {
