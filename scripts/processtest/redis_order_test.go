@@ -81,12 +81,12 @@ func TestRedisPatternsHoldInValkey(t *testing.T) {
 func TestRedisPatternsHoldBeforeUpgradeIsFinished(t *testing.T) {
 	t.Parallel()
 	plainOnly(t)
-	nightlyOnly(t) // it compiles the previous release
+	nightlyOnly(t) // it compiles the last release with cluster version 4
 	old := filepath.Join(t.TempDir(), "holdfast")
 	build := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c",
-		`cd ../.. && source scripts/release/releases.sh && build_release "$(list_releases | tail -1)" "$0"`, old)
+		`cd ../.. && source scripts/release/releases.sh && build_release 0.7.0 "$0"`, old)
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the previous release: %v\n%s", err, out)
+		t.Fatalf("build release 0.7.0: %v\n%s", err, out)
 	}
 	current, err := cluster.Binary()
 	must(t, err)
