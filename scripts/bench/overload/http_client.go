@@ -104,9 +104,11 @@ func (c *httpClient) send(ctx context.Context, stalls bool) (string, error) {
 		problem, _ := io.ReadAll(response.Body)
 		fmt.Printf("  %s %.60s: %s\n", c.request.method, c.request.path, strings.TrimSpace(string(problem)))
 	case !stalls:
-		_, err = io.Copy(io.Discard, response.Body)
+		if received, err := io.Copy(io.Discard, response.Body); err != nil {
+			return strconv.Itoa(response.StatusCode), fmt.Errorf("the response on %T ended after %d bytes: %w", c.httpConn, received, err)
+		}
 	}
-	return strconv.Itoa(response.StatusCode), err
+	return strconv.Itoa(response.StatusCode), nil
 }
 
 // slowUpload is the duration from which an upload is printed.
