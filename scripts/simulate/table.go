@@ -39,7 +39,7 @@ const (
 )
 
 func allRules() []rule {
-	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, lateDuplicateRules,
+	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, localReadRules, lateDuplicateRules,
 		transactionWalkRules, coordinatorRules, slowNodeRules, clusterVersionRules, ownerRules, reportRules,
 		fenceRules, outageRules, lateRemovalRules, cloneRules, libraryWriteRules, storageRules, updateRules)
 }

@@ -205,6 +205,7 @@ var testedRules = map[test][]rule{
 	{"dataplane/simulation/walk", "^TestWalk$/^replication$", failedWalk}:                           walkRules,
 	{"dataplane/simulation", "^TestCompetingTransactions", failedTest}:                              lockOrderRules,
 	{replicaDir, "^TestLateDuplicateOfClosedRequest|^TestSessionStays", failedTest}:                 lateDuplicateRules,
+	{twoPhaseDir, "^TestRoundsOfLocalRead$", failedTest}:                                            localReadRules,
 	{replicaDir, "Slow|Stall", failedTest}:                                                          slowNodeRules,
 	{stateDir, "^TestRemovalIsRejectedAfterUndrain$", failedTest}:                                   lateRemovalRules,
 	{"dataplane/simulation", "^TestNoWriteCrossesAFence", failedTest}:                               fenceRules,

@@ -90,8 +90,6 @@ var twoPhaseRules = []rule{
 		"r.respondToKnownPrepare(op) || r.respondToKnownIdempotencyKey(op)", "r.respondToKnownPrepare(op)"}}},
 	{"X13 a transaction of gets reads once", violation.WrongResult, []edit{{twoPhaseDir + "local_read.go",
 		"r.first = slices.Clone(verdicts)\n", "r.first = slices.Clone(verdicts)\nif true {\nr.concludeWithValues()\nreturn\n}\n"}}},
-	{"X13 two absences are always equal", violation.WrongResult, []edit{{replicaDir + "operation.go",
-		"r.Absence.Overlaps(other.Absence)", "r.Outcome == other.Outcome"}}},
 	{"B5 a backup drops all locks", violation.Backup, []edit{{entryDir + "decision.go",
 		"branch := decisions.Of(e.Step())\n", "branch := decisions.Of(e.Step())\n\t\t\tbranch = Abort\n"}}},
 	{"B5 a backup applies all locks", violation.Backup, []edit{{entryDir + "decision.go",
@@ -100,6 +98,12 @@ var twoPhaseRules = []rule{
 		"\t\tu.Apply(e)\n", "\t\tif e.Sequence > r.applied {\n\t\t\tbreak\n\t\t}\n\t\tu.Apply(e)\n"}}},
 	{"W7 a turn never expires", violation.Unavailable, []edit{{replicaDir + "admission.go",
 		"return now >= held.until", "return false && now >= held.until"}}},
+}
+
+// localReadRules need a key that is set and deleted between two rounds of a read, which thousands of schedules may lack.
+var localReadRules = []rule{
+	{"X13 two absences are always equal", byTest, []edit{{replicaDir + "operation.go",
+		"r.Absence.Overlaps(other.Absence)", "r.Outcome == other.Outcome"}}},
 }
 
 // lockOrderRules has the rules without which competing transactions make no progress.
