@@ -110,15 +110,14 @@ func (n *nemesis) repeat(ctx context.Context, duration time.Duration, step func(
 	return n.waitForRecovery()
 }
 
-// After a run's duration, the faults continue for at most that time again, or for overtime if that is longer. They
-// come in rounds of overtimeRound.
+// overtime limits for how long the faults continue after a run's duration. They come in rounds of overtimeRound.
 const overtime, overtimeRound = time.Minute, 4 * time.Second
 
 // repeatUntilEnough calls repeat, and adds rounds until checkEnough returns nil or the overtime has passed. A short run
 // needs that, because one pause can stop all its clients. Too little activity is no error here: the caller checks again.
 func (n *nemesis) repeatUntilEnough(ctx context.Context, duration time.Duration, step func(context.Context) error, checkEnough func() error) error {
 	err := n.repeat(ctx, duration, step)
-	for began := time.Now(); err == nil && ctx.Err() == nil && time.Since(began) < max(overtime, duration); {
+	for began := time.Now(); err == nil && ctx.Err() == nil && time.Since(began) < overtime; {
 		lack := checkEnough()
 		if lack == nil {
 			break

@@ -13,15 +13,14 @@ import (
 
 func TestFaultsContinueUntilEnoughHasHappened(t *testing.T) {
 	t.Parallel()
-	const short, long, never = 10 * time.Second, 2 * overtime, time.Hour
+	const duration, never = 10 * time.Second, time.Hour
 	for name, c := range map[string]struct {
-		duration, enoughAt, violationAt, want time.Duration
+		enoughAt, violationAt, want time.Duration
 	}{
-		"enough within the duration": {short, time.Second, never, short},
-		"enough later":               {short, short + overtimeRound + time.Second, never, short + 2*overtimeRound},
-		"never enough":               {short, never, never, short + overtime},
-		"never enough in a long run": {long, never, never, 2 * long},
-		"a violation in overtime":    {short, never, short + time.Second, short + time.Second},
+		"enough within the duration": {time.Second, never, duration},
+		"enough later":               {duration + overtimeRound + time.Second, never, duration + 2*overtimeRound},
+		"never enough":               {never, never, duration + overtime},
+		"a violation in overtime":    {never, duration + time.Second, duration + time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -35,7 +34,7 @@ func TestFaultsContinueUntilEnoughHasHappened(t *testing.T) {
 					return nil
 				}
 
-				err := n.repeatUntilEnough(t.Context(), c.duration, step, func() error {
+				err := n.repeatUntilEnough(t.Context(), duration, step, func() error {
 					if time.Since(n.start) < c.enoughAt {
 						return inconclusive("too few writes")
 					}
