@@ -34,7 +34,7 @@ func runBatch(attempts []*attempt) {
 	first := attempts[0]
 
 	// Half of the timeout outlasts a failover. The other half is for the commit, or for running the first job alone.
-	preparation := first.call.Within(first.server.limits.Timeout / 2)
+	preparation := first.call.Within(first.call.Timeout() / 2)
 	var err error = errConflict
 	for lost := 0; lost < maxBatchConflicts && errors.Is(err, errConflict); lost++ {
 		b := batch{group: group{leader: first}, attempts: attempts, preparation: &preparation}
