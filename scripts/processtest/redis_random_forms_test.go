@@ -79,6 +79,7 @@ var notGenerated = []struct{ names, reason string }{
 	{"info config|get time memory|usage client|id client|info client|list", "they describe the server"},
 	{"command command|info command|docs command|count", "they describe the server's commands"},
 	{"cluster|slots cluster|shards cluster|nodes cluster|myid cluster|info cluster|keyslot asking readonly readwrite", "they need a Valkey in cluster mode"},
+	{"delex", "Valkey lacks it"},
 	{"wait waitaof", "they count replicas"},
 	{"auth", "Holdfast has tokens, not passwords"},
 	{"quit", "it closes the connection"},

@@ -126,7 +126,7 @@ var featureOf = func() map[string]string {
 }()
 
 // otherMissingCommands lists further commands of Redis that the metrics and the status report by name.
-var otherMissingCommands = strings.Fields("bgrewriteaof bgsave delex dump failover migrate monitor object psync " +
+var otherMissingCommands = strings.Fields("bgrewriteaof bgsave digest dump failover migrate monitor object psync " +
 	"replconf replicaof restore save script shutdown slaveof sync")
 
 // missingFeatures lists the features of Redis that Holdfast lacks, each with its commands.
