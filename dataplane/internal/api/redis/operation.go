@@ -21,7 +21,7 @@ func operationFor(t *transaction.Transaction, logsDelete bool) (replica.Operatio
 	op := replica.Operation{
 		Action: plainActions[w.Action],
 		Key:    w.Key,
-		Write:  replica.Write{Value: w.Value, Format: w.Format, TTL: w.TTL, KeepTTL: w.KeepTTL},
+		Write:  replica.Write{Value: w.Value, Format: w.Format, TTL: w.TTL, ExpiresAt: w.ExpiresAt, KeepTTL: w.KeepTTL},
 	}
 
 	needsTransaction := op.Action == noPlainAction || (logsDelete && op.Action == replica.Delete)
@@ -346,7 +346,7 @@ func (v *value) setFromGet(result *transaction.OperationResult) {
 		v.exists = true
 		v.data = slices.Clip(found.Data)
 		v.format = found.Format
-		v.ttl = found.ExpiresIn
+		v.expiry = expiryAfter(found.ExpiresIn)
 		v.etag = entry.ETag{Lineage: found.Lineage, Sequence: found.Sequence}
 	}
 }
@@ -375,7 +375,7 @@ func (v *value) setFrom(response *replica.Response) {
 		v.data = slices.Clip(response.Value)
 		v.omittedSize = response.OmittedSize
 		v.format = response.Format
-		v.ttl = response.ExpiresIn
+		v.expiry = expiryAfter(response.ExpiresIn)
 		v.etag = entry.ETag{Lineage: response.Lineage, Sequence: response.Result.Sequence}
 	}
 }

@@ -392,6 +392,9 @@ func (f *Forwarder) send(index int) {
 	o.Op.Epoch = o.Decision.Epoch
 	o.Op.Attempt = o.Decision.Attempt
 	o.target = o.Decision.To
+	if o.Op.HasExpiresAt() {
+		o.Op.UpdateTTLs(time.Now())
+	}
 
 	attempt := o.attempt
 	f.refs.Add(1)

@@ -147,6 +147,7 @@ type Write struct {
 	Value     []byte        // the value that a Put stores
 	Format    entry.Format  // the format of that value
 	TTL       time.Duration // whole milliseconds; zero means no expiry
+	ExpiresAt time.Time     // as in transaction.Op: see Operation.UpdateTTLs
 	KeepTTL   bool          // a Put keeps the key's current expiry, if any; TTL must be zero
 	Condition Condition
 }
@@ -166,6 +167,31 @@ func NewOperation(action Action, t *transaction.Transaction) Operation {
 // SetClusterVersion chooses the format in which the operation is forwarded, and so that of its response.
 func (op *Operation) SetClusterVersion(v partition.ClusterVersion) {
 	op.WantsAbsence = op.Action == Get && v >= partition.ClusterVersion5
+}
+
+// HasExpiresAt reports whether the sender must call UpdateTTLs before each attempt.
+func (op *Operation) HasExpiresAt() bool {
+	if op.Transaction != nil {
+		return op.Transaction.HasExpiresAt()
+	}
+	return !op.ExpiresAt.IsZero()
+}
+
+// UpdateTTLs gives each write with an ExpiresAt the TTL that remains now. It replaces a Transaction or a Part instead
+// of changing it, because an earlier attempt may still use it.
+func (op *Operation) UpdateTTLs(now time.Time) {
+	switch {
+	case op.Part != nil:
+		part := *op.Part
+		part.Transaction = part.Transaction.WithTTLsAt(now)
+		op.Part = &part
+		op.Transaction = &part.Transaction
+	case op.Transaction != nil:
+		op.Transaction = new(op.Transaction.WithTTLsAt(now))
+		op.encoded = op.Transaction.Encode()
+	default:
+		op.TTL = transaction.TTLUntil(op.ExpiresAt, now)
+	}
 }
 
 // Body returns the part of the payload that may be large: the Value, or the encoded Result, Transaction or Part.
