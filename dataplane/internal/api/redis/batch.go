@@ -46,7 +46,7 @@ func runBatch(attempts []*attempt) {
 
 	// The cause may pass, so the rest of a very long batch gets another try.
 	for _, a := range attempts[:min(len(attempts), usualRound)] {
-		a.mustRunAlone = true
+		a.job.isAlone = true
 	}
 	first.runAlone()
 }
@@ -245,7 +245,7 @@ func (v *value) trySetFrom(op *replica.Operation, r *request.Result) bool {
 func (b *batch) leaveOut(key []byte) {
 	for _, a := range b.attempts {
 		if slices.ContainsFunc(a.job.keys, func(other []byte) bool { return string(other) == string(key) }) {
-			a.mustRunAlone = true
+			a.job.isAlone = true
 		}
 	}
 }
@@ -261,20 +261,26 @@ func (b *batch) evaluateJobs() {
 			return
 		}
 
-		before := a.memory.held
+		heldBefore := a.memory.held
+		writtenBefore := b.changedBytes(a.job.keys)
 		if b.evaluate(a, followerTime(&b.leader.call)) != nil {
 			a.reset()
-			a.mustRunAlone = true
+			a.job.isAlone = true
 			return
 		}
-		held += a.memory.held - before
+		held += a.memory.held - heldBefore
+		written += b.changedBytes(a.job.keys) - writtenBefore
+	}
+}
 
-		for _, key := range a.job.keys {
-			if v := b.byKey[string(key)]; v.isChanged() { // even a new TTL logs the whole value
-				written += len(v.data) + v.omittedSize
-			}
+// changedBytes returns what the commit would log for some keys. Even a new TTL logs the whole value.
+func (b *batch) changedBytes(keys [][]byte) (bytes int) {
+	for _, key := range keys {
+		if v := b.byKey[string(key)]; v.isChanged() {
+			bytes += len(v.data) + v.omittedSize
 		}
 	}
+	return bytes
 }
 
 // dropUnusedKeys limits the commit to the keys of the jobs that have run, and ends the turn of all others.

@@ -93,12 +93,12 @@ func TestCommandsDoNotRunAfterPause(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		unread := n.dial(StandalonePort).run("PING -> +PONG")
-		read := n.dial(StandalonePort).write("INCR slow\r\nINCR slow\r\nINCR slow\r\n")
+		read := n.dial(StandalonePort).write("INCR slow\r\nINCR slow2\r\nINCR slow3\r\n") // three commits
 		n.paused.Add(int64(maxPause))
 		unread.write("INCR a\r\n").wantEnd()
 		read.wantEnd()
 		<-time.After(2 * timeout)
-		n.dial(StandalonePort).run(`MGET a slow -> [nil "1"]`)
+		n.dial(StandalonePort).run(`MGET a slow slow2 slow3 -> [nil "1" nil nil]`)
 	})
 }
 

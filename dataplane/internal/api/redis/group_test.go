@@ -51,13 +51,19 @@ func TestLargeValuesAreReadTogether(t *testing.T) {
 			n.put(fmt.Sprint(i+1), fmt.Append([]byte(padding), i+1))
 		}
 		n.latency.Store(int64(operationTime))
+		gets := numbered(`GET # -> "`+padding+"#\"\n", keys)
 		for _, script := range []string{
 			"MGET" + numbered(" #", keys) + " -> [" + numbered(` "`+padding+`#"`, keys)[1:] + "]",
-			numbered(`GET # -> "`+padding+"#\"\n", keys),
+			gets,
 		} {
 			if took := n.dial(StandalonePort).pipeline(script); took > 20*operationTime {
 				t.Errorf("%.10s: took the time of %d operations", script, took/operationTime)
 			}
+		}
+
+		n.server.limits.OrderBySlot = true
+		if took := n.dial(StandalonePort).pipeline(gets); took > 20*operationTime {
+			t.Errorf("GETs in concurrent lanes took the time of %d operations", took/operationTime)
 		}
 	})
 }

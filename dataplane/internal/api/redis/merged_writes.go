@@ -9,8 +9,8 @@ import (
 // into one transaction. Because they are concurrent and read nothing, they may all take effect at one moment, in the
 // order of the queue.
 //
-// DELs use the same queue. They are merged only with each other, because a watch would otherwise miss the delete of a
-// key that is set again.
+// DELs use the same queue. They are merged only with each other, because the reply of a DEL counts the keys that
+// existed before the whole transaction.
 
 // mergeQueue names the queue of overlapping MSETs and DELs. No command has this keySet, because no key is empty.
 const mergeQueue keySet = "\x00"

@@ -128,31 +128,51 @@ func TestReadsFollowAcquisitions(t *testing.T) {
 	}
 }
 
+// sampleCommands are the commands of generated pipelines. Each @ stands for a key, and semicolons separate commands.
+var sampleCommands = []string{
+	"SET @ 1", "SET @ 2 NX", "SET @ 3 XX", "SET @ long KEEPTTL", "SET @ 4 EX 50", "GET @", "STRLEN @", "INCR @",
+	"APPEND @ 0", "DEL @", "DEL @ @", "EXPIRE @ 100", "EXPIRE @ 0", "PERSIST @", "TTL @", "TYPE @", "GETDEL @",
+	"SADD @ m", "RENAME @ @", "MULTI;GET @;INCR @;EXEC", "MULTI;SET @ 1;SET @ 1;EXEC", "MSETNX @ 1 @ 1",
+	"MSET @ 1 @ 22", "MGET @ @", "DELIFEQ @ 1", "MEMORY USAGE @", "PING",
+	evalOf("del @"), evalOf("setnx @ 5"), evalOf("incr @"), evalOf("set @ x;incr @"),
+	"EVAL_RO return(redis.call('get',KEYS[1])) 1 @",
+}
+
+// fillKeys replaces each @ of a command with the next key.
+func fillKeys(command string, next func() string) string {
+	for strings.Contains(command, "@") {
+		command = strings.Replace(command, "@", next(), 1)
+	}
+	return command
+}
+
+// pipelineModes are the settings that change how a pipeline is divided.
+var pipelineModes = []pipelineMode{{false, false}, {true, false}, {true, true}, {false, true}}
+
+type pipelineMode struct{ isBySlot, isSplit bool }
+
+func (n *testNode) useMode(mode pipelineMode) {
+	n.server.limits.OrderBySlot = mode.isBySlot
+	n.server.limits.SplitMultiKey = mode.isSplit
+}
+
 // However a pipeline is divided, it has the replies and the effect that its commands have one by one.
 func TestRandomPipelinesEqualSingleCommands(t *testing.T) {
 	t.Parallel()
-	commands := []string{
-		"SET @ 1", "SET @ 2 NX", "SET @ 3 XX", "SET @ long KEEPTTL", "SET @ 4 EX 50", "GET @", "STRLEN @", "INCR @",
-		"APPEND @ 0", "DEL @", "DEL @ key0", "EXPIRE @ 100", "EXPIRE @ 0", "PERSIST @", "TTL @", "TYPE @", "GETDEL @",
-		"SADD @ m", "RENAME @ key1", "MULTI;GET @;INCR key2;EXEC", "MSETNX @ 1 key3 1", "MSET @ 1 key4 22", "MGET @ key5",
-		"MEMORY USAGE @", evalOf("del @"), evalOf("setnx @ 5"), evalOf("incr @"), evalOf("set @ x;incr @"),
-		"EVAL_RO return(redis.call('get',KEYS[1])) 1 @",
-	}
-
-	for _, isBySlot := range []bool{false, true} {
+	for m, mode := range pipelineModes {
 		synctest.Test(t, func(t *testing.T) {
 			single := startNode(t, request.Options{}).dial(StandalonePort)
 			node := startNode(t, request.Options{})
-			node.server.limits.OrderBySlot = isBySlot
+			node.useMode(mode)
 			pipelined := node.dial(StandalonePort)
 
-			for seed := range uint64(60) {
-				random := rand.New(rand.NewPCG(seed, 0))
+			for seed := range uint64(40) {
+				random := rand.New(rand.NewPCG(seed, uint64(m)))
 				keys := 1 + random.IntN(40)
+				anyKey := func() string { return fmt.Sprint("key", random.IntN(keys)) }
 				var texts []string
 				for range 5 + random.IntN(40) {
-					text := commands[random.IntN(len(commands))]
-					texts = append(texts, strings.ReplaceAll(text, "@", fmt.Sprint("key", random.IntN(keys))))
+					texts = append(texts, fillKeys(sampleCommands[random.IntN(len(sampleCommands))], anyKey))
 				}
 				texts = append(texts, "MGET"+numbered(" key#", keys))
 				if seed%3 == 0 {
@@ -164,7 +184,79 @@ func TestRandomPipelinesEqualSingleCommands(t *testing.T) {
 					script += fmt.Sprintln(command, "->", single.do(strings.Fields(command)...))
 				}
 				if err := pipelined.RunPipeline(script); err != nil {
-					t.Fatalf("seed %d, order by slot %v: %v", seed, isBySlot, err)
+					t.Fatalf("seed %d, mode %+v: %v", seed, mode, err)
+				}
+			}
+		})
+	}
+}
+
+// randomShape returns a few commands, as an application sends them for each of many items. In their keys, # stands for
+// the item and + for the next one.
+func randomShape(random *rand.Rand) (shape string) {
+	keys := []string{"a#", "a#", "b#", "{#}c", "{#}d", "a+", "total", "index"}
+	anyKey := func() string { return keys[random.IntN(len(keys))] }
+	for range 1 + random.IntN(5) {
+		shape += fillKeys(sampleCommands[random.IntN(len(sampleCommands))], anyKey) + ";"
+	}
+	return shape
+}
+
+// commitsInSequence sends a pipeline, and counts the different moments at which the primaries log its entries.
+func (n *testNode) commitsInSequence(c testConn, commands []string) int {
+	moments := map[replica.Time]bool{}
+	n.latency.Store(int64(time.Millisecond))
+	n.locked(func() {
+		n.before = func(op *replica.Operation) {
+			if !request.IsRead(op) && op.Action != replica.Forget { // no client waits for a Forget
+				moments[n.Now()] = true
+			}
+		}
+	})
+
+	for _, command := range commands {
+		c.Send(strings.Fields(command)...)
+	}
+	for _, command := range commands {
+		if reply := c.receive(); reply.Code() != "" && reply.Code() != "ERR" && reply.Code() != "WRONGTYPE" {
+			n.t.Errorf("%s: got %v", command, reply)
+		}
+	}
+
+	n.locked(func() { n.before = nil })
+	return len(moments)
+}
+
+// A client resends a pipeline that takes too long, so no shape may need a commit for each of its items.
+func TestAnyPipelineTakesFewCommits(t *testing.T) {
+	t.Parallel()
+	const commitsPerRound = maxSingleCommits
+	seeds := uint64(200)
+	if testing.Short() {
+		seeds = 30
+	}
+
+	for m, mode := range pipelineModes {
+		withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+			n.useMode(mode)
+			c := n.dial(StandalonePort)
+
+			for seed := range seeds {
+				shape := randomShape(rand.New(rand.NewPCG(seed, uint64(m))))
+				rounds := 1
+				if seed%10 == 0 {
+					rounds = 4
+				}
+
+				var commands []string
+				for item := range rounds * (usualRound - 1) / strings.Count(shape, ";") {
+					numbers := strings.NewReplacer("#", fmt.Sprintf("%d/%d", seed, item), "+", fmt.Sprintf("%d/%d", seed, item+1))
+					commands = append(commands, strings.Split(numbers.Replace(strings.TrimSuffix(shape, ";")), ";")...)
+				}
+
+				if got, want := n.commitsInSequence(c, commands), rounds*commitsPerRound; got > want {
+					t.Errorf("mode %+v: %d commands of the shape %q: got %d commits in sequence, want at most %d",
+						mode, len(commands), shape, got, want)
 				}
 			}
 		})

@@ -362,9 +362,9 @@ func (j *job) readsAsTransaction() bool { return j.withLimits != nil && len(j.ke
 func (a *attempt) loadForRead(values []*value) error {
 	l := a.loader()
 	switch j := a.job; {
-	case j.hint.size > 0: // the first read has happened already
+	case j.valueSize > 0: // the first read has happened already
 		op := l.firstRead(values[0].key)
-		return l.fill(values[0], &op, &request.Result{Response: replica.Response{OmittedSize: j.hint.size}})
+		return l.fill(values[0], &op, &request.Result{Response: replica.Response{OmittedSize: j.valueSize}})
 	case j.isSplit || len(values) <= 1:
 		return l.loadSeparately(values)
 	case j.readsAsTransaction():
@@ -387,13 +387,6 @@ func (a *attempt) loadForRead(values []*value) error {
 // maxRunBytes limits the large values of a run, so that the client's pace limits their memory.
 const maxRunBytes = 256 << 10
 
-// readHint is what a run has learned about a job that it could not end.
-type readHint struct {
-	size    int  // the size of the job's only value, if that exceeds its share
-	isFirst bool // the job's only key is hot, so the job should begin a run, where it needs no confirmation
-	isAlone bool // the job would hold up any run, for example because a key is unavailable
-}
-
 // readInOrder ends the first of a connection's consecutive reads, and as many further ones as can run with it. Each
 // takes effect no earlier than the one before it. The other attempts remain unfinished, and hold no memory.
 //
@@ -401,8 +394,8 @@ type readHint struct {
 // single, because it reads the values of those in the order of their replies.
 func readInOrder(attempts []*attempt, hasConcurrentLanes bool) {
 	for first := attempts[0]; !first.isDone; { // each run that fails to end it leaves a stronger hint
-		if hasConcurrentLanes && first.job.hint.size > maxRunBytes {
-			first.mustRunAlone = true
+		if hasConcurrentLanes && first.job.valueSize > maxRunBytes {
+			first.job.isAlone = true
 			return
 		}
 		if run := nextRun(attempts); len(run) > 1 {
@@ -419,9 +412,9 @@ func nextRun(attempts []*attempt) []*attempt {
 	for i, a := range attempts {
 		j := a.job
 		keys += len(j.keys)
-		size += j.hint.size
+		size += j.valueSize
 		isFull := keys > maxOperations || size > maxRunBytes
-		if isFull || (j.hint.isFirst && i > 0) || j.hint.isAlone || j.readsAsTransaction() {
+		if isFull || (j.isHotRead && i > 0) || j.isAlone || j.readsAsTransaction() {
 			return attempts[:i]
 		}
 		if !a.server.requests.MayTryTurn(j.keys) { // a known outage must not delay the earlier replies
@@ -544,7 +537,7 @@ func retryHotKey(call *request.Call, values []*value, changed doubts) doubts {
 
 // sizeLimit returns the size up to which the job may receive each value. It reserves only free memory.
 func (m *runMember) sizeLimit() int {
-	if size := m.job.hint.size; size > 0 && m.memory.reserve(size, noWait) == nil {
+	if size := m.job.valueSize; size > 0 && m.memory.reserve(size, noWait) == nil {
 		return size
 	}
 	return m.loader().sizeLimit(len(m.distinct))
@@ -554,13 +547,12 @@ func (m *runMember) sizeLimit() int {
 func (m *runMember) take(results []request.Result) {
 	for i, v := range m.distinct {
 		v.setFrom(&results[i].Response)
-		hint := &m.job.hint
 		switch {
 		case results[i].Failure != nil:
 			m.leave(results[i].Failure)
 		case v.omittedSize == 0 || m.job.needsNoData:
-		case len(m.distinct) == 1 && hint.size == 0:
-			hint.size = v.omittedSize
+		case len(m.distinct) == 1 && m.job.valueSize == 0:
+			m.job.valueSize = v.omittedSize
 			m.err = errOmitted
 		default: // the value has grown, no memory was free, or the job has further values
 			m.leave(errOmitted)
@@ -574,7 +566,7 @@ func (m *runMember) noteDoubts(unconfirmed doubts) {
 		case err == nil:
 		case errors.Is(err, errChanged) && len(m.distinct) == 1:
 			m.err = err
-			m.job.hint.isFirst = true
+			m.job.isHotRead = true
 		default:
 			m.leave(err)
 		}
@@ -584,7 +576,7 @@ func (m *runMember) noteDoubts(unconfirmed doubts) {
 // leave makes the job run alone from now on.
 func (m *runMember) leave(reason error) {
 	m.err = reason
-	m.job.hint.isAlone = true
+	m.job.isAlone = true
 }
 
 // tryEnd ends the job with its copies, and reports whether it could.
