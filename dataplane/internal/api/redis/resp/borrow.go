@@ -35,17 +35,23 @@ func (r *Reader) BorrowPair(name string, l Limits) [][]byte {
 }
 
 // cutArgument returns the argument at the start of b, and the bytes after it. Both are nil unless the argument is
-// whole, valid, and within the limit.
+// whole, valid, not empty, and within the limit.
 func cutArgument(b []byte, limit int) (arg, rest []byte) {
-	end := bytes.IndexByte(b, '\n')
-	if end < 2 || b[0] != '$' || b[end-1] != '\r' {
+	if len(b) < 2 || b[0] != '$' || b[1] == '0' { // Read handles an empty argument, and rejects leading zeros
 		return nil, nil
 	}
 
-	rest = b[end+1:]
-	size, ok := ParseInt(b[1 : end-1])
-	isComplete := ok && size >= 0 && size <= int64(len(rest)-2)
-	if !isComplete || size > int64(limit) || string(rest[size:size+2]) != "\r\n" {
+	// bytes.IndexByte and ParseInt would take about 100 ns more for the two lengths of a GET.
+	size := 0
+	end := 1
+	for end < len(b) && '0' <= b[end] && b[end] <= '9' && size <= limit {
+		size = 10*size + int(b[end]-'0')
+		end++
+	}
+
+	rest, hasHeader := bytes.CutPrefix(b[end:], []byte("\r\n"))
+	isComplete := hasHeader && size > 0 && size <= len(rest)-2
+	if !isComplete || size > limit || string(rest[size:size+2]) != "\r\n" {
 		return nil, nil
 	}
 	return rest[:size:size], rest[size+2:]
