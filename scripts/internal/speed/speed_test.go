@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -198,5 +199,18 @@ func TestPublishReplacesOnlyTheResults(t *testing.T) {
 	plot, _ := os.ReadFile(filepath.Join(root, "docs/reference", plotName))
 	if err := xml.Unmarshal(plot, new(struct{})); err != nil {
 		t.Errorf("the plot is malformed: %v", err)
+	}
+}
+
+func TestStandalonePipelinesHaveKeysOfAllNodes(t *testing.T) {
+	t.Parallel()
+	s := &System{cluster: &cluster.Cluster{Nodes: []*cluster.Member{{RedisAddr: "n1"}, {RedisAddr: "n2"}}}}
+	keys := []string{"a", "b", "c"}
+
+	for _, name := range []string{"set-16", "set-16-ttl", "redis-get-16", "redis-get-16-ttl"} {
+		got, err := s.routes(t.Context(), workloads[name], keys)
+		if want := []route{{"n1", keys}, {"n2", keys}}; err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got the routes %v, %v, want %v", name, got, err, want)
+		}
 	}
 }

@@ -44,14 +44,14 @@ func NewSystem(name string, c *cluster.Cluster) *System {
 // buildHelp says how a flag names a build.
 const buildHelp = "the path of a binary, and after commas any of: partitions=N, secure, VARIABLE=VALUE, --node-flag=VALUE"
 
-// longRedisTimeout is a flag of each build, so that a busy host fails no command.
-const longRedisTimeout = "--redis-timeout=20s"
+// LongRedisTimeout is a flag of each build, so that a busy host fails no command.
+const LongRedisTimeout = "--redis-timeout=20s"
 
 // ParseBuild returns the options of a cluster. It has one coordinator: no request uses the coordinators, and their
 // heartbeats would dilute the differences between builds.
 func ParseBuild(build string) (o cluster.Options, err error) {
 	parts := strings.Split(build, ",")
-	o = cluster.Options{Coordinators: 1, Redis: true, NodeFlags: []string{longRedisTimeout}}
+	o = cluster.Options{Coordinators: 1, Redis: true, NodeFlags: []string{LongRedisTimeout}}
 	if o.Binary, err = exec.LookPath(parts[0]); err != nil {
 		return o, fmt.Errorf("build %q: %w", build, err)
 	}

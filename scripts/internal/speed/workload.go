@@ -24,6 +24,7 @@ type Workload struct {
 	Pipeline      int  // commands that a connection sends at once in the Redis protocol; 0: HTTP
 
 	isAtClusterPort bool // Holdfast orders a pipeline only within each slot, and a failover ends the run with MOVED
+	isAtAnyNode     bool // each node of Holdfast gets all keys, as from a standalone client
 
 	hasTTL     bool // all values expire after an hour
 	isKeyed    bool // each write has an Idempotency-Key
@@ -43,13 +44,13 @@ var workloads = map[string]Workload{
 	"txn-get":              {Title: "Transaction of 2 GETs, 2 partitions", IsTransaction: true, IsRead: true},
 	"txn-get-local":        {Title: "Transaction of 2 GETs, 1 partition", IsTransaction: true, IsRead: true, isLocal: true},
 	"set":                  {Title: "Redis SET", Pipeline: 1},
-	"set-16":               {Title: "Pipelined SET, standalone port", Pipeline: 16},
+	"set-16":               {Title: "Pipelined SET, standalone port", Pipeline: 16, isAtAnyNode: true},
 	"set-16-cluster":       {Title: "Pipelined SET, cluster port", Pipeline: 16, isAtClusterPort: true},
-	"set-16-ttl":           {Title: "Redis SET with a TTL, pipelines of 16", Pipeline: 16, hasTTL: true},
+	"set-16-ttl":           {Title: "Redis SET with a TTL, pipelines of 16", Pipeline: 16, isAtAnyNode: true, hasTTL: true},
 	"redis-get":            {Title: "Redis GET", IsRead: true, Pipeline: 1},
-	"redis-get-16":         {Title: "Pipelined GET, standalone port", IsRead: true, Pipeline: 16},
+	"redis-get-16":         {Title: "Pipelined GET, standalone port", IsRead: true, Pipeline: 16, isAtAnyNode: true},
 	"redis-get-16-cluster": {Title: "Pipelined GET, cluster port", IsRead: true, Pipeline: 16, isAtClusterPort: true},
-	"redis-get-16-ttl":     {Title: "Redis GET with a TTL, pipelines of 16", IsRead: true, Pipeline: 16, hasTTL: true},
+	"redis-get-16-ttl":     {Title: "Redis GET with a TTL, pipelines of 16", IsRead: true, Pipeline: 16, isAtAnyNode: true, hasTTL: true},
 }
 
 // FindWorkload returns the workload with a name.
@@ -101,11 +102,16 @@ type route struct {
 	keys    []string
 }
 
-// routes returns the servers. Only direct clients and those of the Redis protocol know the primaries.
+// routes returns the servers. Only direct clients and those of the Redis protocol may know the primaries.
 func (s *System) routes(ctx context.Context, w Workload, keys []string) (all []route, err error) {
 	switch {
 	case s.NewCall != nil:
 		return []route{{keys: keys}}, nil
+	case w.isAtAnyNode && s.cluster != nil:
+		for _, n := range s.cluster.Nodes {
+			all = append(all, route{n.RedisAddr, keys})
+		}
+		return all, nil
 	case w.Pipeline > 0 || w.IsDirect:
 		return s.primaryRoutes(ctx, w, keys)
 	}
