@@ -12,12 +12,18 @@ import (
 )
 
 // A pipe stands for a file on a dead mount. A node's shutdown waits for the call.
-func TestHangingCredentialsFileIsAbandoned(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "credentials")
+func TestHangingProfileIsAbandoned(t *testing.T) {
+	for _, variable := range []string{"AWS_SHARED_CREDENTIALS_FILE", "AWS_CONFIG_FILE"} {
+		t.Run(variable, func(t *testing.T) { checkHangingFileIsAbandoned(t, variable) })
+	}
+}
+
+func checkHangingFileIsAbandoned(t *testing.T, variable string) {
+	path := filepath.Join(t.TempDir(), "pipe")
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", path)
+	t.Setenv(variable, path)
 	t.Setenv("AWS_ACCESS_KEY_ID", "")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "")
 	b, err := Open("s3://shop?region=here&endpoint=http://127.0.0.1:1")

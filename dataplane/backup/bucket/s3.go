@@ -2,29 +2,34 @@ package bucket
 
 import (
 	"bytes"
-	"cmp"
 	"context"
+	"crypto/md5"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
 	"net/url"
-	"os"
 	"strings"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/cenkalti/backoff/v5"
-	"github.com/minio/minio-go/v7"
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 )
 
-// s3 is a prefix in a bucket of any service that speaks S3.
-type s3 struct {
+// maxPageKeys is the most names that S3 returns in one page of a listing.
+const maxPageKeys = 1000
+
+// s3Bucket is a prefix in a bucket of any service that speaks S3.
+type s3Bucket struct {
 	service *s3Service
 	bucket  string
 	prefix  string // empty, or ends with a slash
 }
 
-// openS3 opens the bucket at an s3:// URL.
+// openS3 opens the bucket at an s3:// URL. It reads no file and sends no request, because it has no time limit.
 func openS3(text string) (backup.Bucket, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.User != nil { // the errors never quote the text, which may contain a secret
@@ -35,11 +40,7 @@ func openS3(text string) (backup.Bucket, error) {
 		return nil, errors.New("the URL has a #, which would end it: write %23")
 	}
 
-	region, address, err := parseS3Query(u.RawQuery)
-	if err != nil {
-		return nil, err
-	}
-	service, err := newS3Service(address, region)
+	settings, err := parseS3Query(u.RawQuery)
 	if err != nil {
 		return nil, err
 	}
@@ -48,37 +49,14 @@ func openS3(text string) (backup.Bucket, error) {
 	if prefix != "" {
 		prefix += "/"
 	}
-	s := &s3{service: service, bucket: u.Host, prefix: prefix}
+	s := &s3Bucket{service: &s3Service{settings: settings}, bucket: u.Host, prefix: prefix}
 
-	// Calls may hang, because the files with the credentials are read without a context.
+	// Calls may hang, because the files with the profiles are read without a context.
 	return detach(s, "s3://"+s.bucket+"/"+s.prefix, callTimeout), nil
 }
 
-// parseS3Query returns the region and the address of the endpoint, from the URL's query or else from the environment.
-func parseS3Query(rawQuery string) (region, address string, _ error) {
-	query, err := url.ParseQuery(rawQuery)
-	isMalformed := err != nil // query still contains the valid parameters
-	if len(query["region"]) > 1 || len(query["endpoint"]) > 1 {
-		return "", "", errors.New("the URL repeats a parameter: want at most one endpoint and one region")
-	}
-
-	region = cmp.Or(query.Get("region"), os.Getenv("AWS_REGION"))
-	address = cmp.Or(
-		query.Get("endpoint"),
-		os.Getenv("AWS_ENDPOINT_URL_S3"),
-		os.Getenv("AWS_ENDPOINT_URL"),
-		"https://s3.amazonaws.com")
-
-	query.Del("region")
-	query.Del("endpoint")
-	if isMalformed || len(query) > 0 {
-		return "", "", errors.New("the URL has an unknown parameter: want only endpoint and region")
-	}
-	return region, address, nil
-}
-
 // retry sends a request about a file, and names that file in the error.
-func (s *s3) retry(ctx context.Context, verb, name string, request s3Request) error {
+func (s *s3Bucket) retry(ctx context.Context, verb, name string, request s3Request) error {
 	if err := s.service.retry(ctx, request); err != nil {
 		return fmt.Errorf("%s s3://%s/%s%s: %w", verb, s.bucket, s.prefix, name, err)
 	}
@@ -86,87 +64,115 @@ func (s *s3) retry(ctx context.Context, verb, name string, request s3Request) er
 }
 
 // Put implements backup.Bucket.
-func (s *s3) Put(ctx context.Context, name string, data []byte) error {
+func (s *s3Bucket) Put(ctx context.Context, name string, data []byte) error {
 	return s.Upload(ctx, name, bytes.NewReader(data), int64(len(data)))
 }
 
 // Upload implements backup.Bucket. The service compares the MD5 of what it receives.
-func (s *s3) Upload(ctx context.Context, name string, data io.ReaderAt, size int64) error {
-	return s.retry(ctx, "write", name, func(ctx context.Context, client *minio.Client) error {
-		_, err := client.PutObject(ctx, s.bucket, s.prefix+name, io.NewSectionReader(data, 0, size), size,
-			minio.PutObjectOptions{DisableMultipart: true, SendContentMd5: true, DisableContentSha256: true})
+func (s *s3Bucket) Upload(ctx context.Context, name string, data io.ReaderAt, size int64) error {
+	return s.retry(ctx, "write", name, func(ctx context.Context, client *s3.Client) error {
+		sum := md5.New()
+		if _, err := io.CopyN(sum, io.NewSectionReader(data, 0, size), size); err != nil {
+			return backoff.Permanent(err)
+		}
+
+		_, err := client.PutObject(ctx, &s3.PutObjectInput{
+			Bucket:        &s.bucket,
+			Key:           new(s.prefix + name),
+			Body:          io.NewSectionReader(data, 0, size),
+			ContentLength: &size,
+			ContentMD5:    new(base64.StdEncoding.EncodeToString(sum.Sum(nil))),
+		})
 		return err
 	})
 }
 
 // Get implements backup.Bucket.
-func (s *s3) Get(ctx context.Context, name string, offset, size int64) ([]byte, error) {
+func (s *s3Bucket) Get(ctx context.Context, name string, offset, size int64) ([]byte, error) {
 	if size == 0 {
 		return nil, nil // HTTP cannot express an empty range
 	}
 
 	data := make([]byte, size)
-	return data, s.retry(ctx, "read", name, func(ctx context.Context, client *minio.Client) error {
-		var options minio.GetObjectOptions
-		if err := options.SetRange(offset, offset+size-1); err != nil {
-			return err
-		}
-		body, info, _, err := minio.Core{Client: client}.GetObject(ctx, s.bucket, s.prefix+name, options)
+	return data, s.retry(ctx, "read", name, func(ctx context.Context, client *s3.Client) error {
+		object, err := client.GetObject(ctx, &s3.GetObjectInput{
+			Bucket: &s.bucket,
+			Key:    new(s.prefix + name),
+			Range:  new(fmt.Sprintf("bytes=%d-%d", offset, offset+size-1)),
+		})
 		if err != nil {
 			return err
 		}
-		defer body.Close()
+		defer object.Body.Close()
 
-		isSizeKnown := info.Size >= 0
-		if isSizeKnown && info.Size < size {
+		if object.ContentLength != nil && *object.ContentLength < size {
 			return backoff.Permanent(io.ErrUnexpectedEOF)
 		}
-		if _, err := io.ReadFull(body, data); err != nil {
-			// The error is not wrapped, because callers take io.ErrUnexpectedEOF to mean that the file is too short.
-			return errors.New("the response was cut short: " + err.Error())
+		if _, err := io.ReadFull(object.Body, data); err != nil {
+			return cutShort(err)
 		}
 		return nil
 	})
 }
 
 // List implements backup.Bucket.
-func (s *s3) List(ctx context.Context, dir string) (files map[string]backup.File, err error) {
-	err = s.retry(ctx, "list", dir, func(ctx context.Context, client *minio.Client) error {
-		files = map[string]backup.File{}
-		for o := range client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: s.prefix + dir}) {
-			if o.Err != nil {
-				return o.Err
-			}
-			files[strings.TrimPrefix(o.Key, s.prefix)] = backup.File{Size: o.Size, Modified: o.LastModified}
-		}
-		return ctx.Err() // a cancellation ends the iterator without an error, and leaves the listing incomplete
-	})
+func (s *s3Bucket) List(ctx context.Context, dir string) (map[string]backup.File, error) {
+	listed, err := s.list(ctx, dir, s3.ListObjectsV2Input{Delimiter: new("/")}, 0 /* limit */)
 	if err != nil {
 		return nil, err
+	}
+
+	files := make(map[string]backup.File, len(listed))
+	for _, file := range listed {
+		files[file.Name] = file.File
 	}
 	return files, nil
 }
 
 // ListAfter implements backup.Bucket.
-func (s *s3) ListAfter(ctx context.Context, prefix, after string, limit int) (files []backup.NamedFile, err error) {
-	options := minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true, MaxKeys: limit}
+func (s *s3Bucket) ListAfter(ctx context.Context, prefix, after string, limit int) ([]backup.NamedFile, error) {
+	var query s3.ListObjectsV2Input
 	if after != "" {
-		options.StartAfter = s.prefix + after
+		query.StartAfter = new(s.prefix + after)
+	}
+	return s.list(ctx, prefix, query, limit)
+}
+
+// list returns the files with a prefix that match a query. A limit of 0 means no limit. The SDK's paginator is not
+// used, because it takes a truncated page without a token for the last one.
+func (s *s3Bucket) list(
+	ctx context.Context, prefix string, query s3.ListObjectsV2Input, limit int,
+) (files []backup.NamedFile, err error) {
+	query.Bucket = &s.bucket
+	query.Prefix = new(s.prefix + prefix)
+	query.EncodingType = types.EncodingTypeUrl // XML cannot express every name
+	if limit > 0 {
+		query.MaxKeys = new(int32(min(limit, maxPageKeys)))
 	}
 
-	err = s.retry(ctx, "list", prefix, func(ctx context.Context, client *minio.Client) error {
+	err = s.retry(ctx, "list", prefix, func(ctx context.Context, client *s3.Client) error {
 		files = nil
-		for o := range client.ListObjectsIter(ctx, s.bucket, options) {
-			if o.Err != nil {
-				return o.Err
+		query.ContinuationToken = nil
+		for {
+			page, err := client.ListObjectsV2(ctx, &query)
+			if err != nil {
+				return err
 			}
-			file := backup.File{Size: o.Size, Modified: o.LastModified}
-			files = append(files, backup.NamedFile{Name: strings.TrimPrefix(o.Key, s.prefix), File: file})
-			if len(files) == limit {
-				break
+			if files, err = s.appendPage(files, page); err != nil {
+				return err
 			}
+
+			switch {
+			case limit > 0 && len(files) >= limit:
+				files = files[:limit]
+				return nil
+			case !aws.ToBool(page.IsTruncated):
+				return nil
+			case aws.ToString(page.NextContinuationToken) == "":
+				return errors.New("the listing is truncated, but has no continuation token")
+			}
+			query.ContinuationToken = page.NextContinuationToken
 		}
-		return ctx.Err() // as in List
 	})
 	if err != nil {
 		return nil, err
@@ -174,9 +180,31 @@ func (s *s3) ListAfter(ctx context.Context, prefix, after string, limit int) (fi
 	return files, nil
 }
 
+// appendPage appends the files and the directories of one page of a listing.
+func (s *s3Bucket) appendPage(files []backup.NamedFile, page *s3.ListObjectsV2Output) ([]backup.NamedFile, error) {
+	objects := page.Contents
+	for _, dir := range page.CommonPrefixes {
+		objects = append(objects, types.Object{Key: dir.Prefix})
+	}
+
+	for _, object := range objects {
+		key := aws.ToString(object.Key)
+		if page.EncodingType == types.EncodingTypeUrl { // some services ignore the request to encode
+			var err error
+			if key, err = url.QueryUnescape(key); err != nil {
+				return nil, err
+			}
+		}
+		file := backup.File{Size: aws.ToInt64(object.Size), Modified: aws.ToTime(object.LastModified)}
+		files = append(files, backup.NamedFile{Name: strings.TrimPrefix(key, s.prefix), File: file})
+	}
+	return files, nil
+}
+
 // Delete implements backup.Bucket. Unlike S3, Google Cloud Storage reports that an object is missing.
-func (s *s3) Delete(ctx context.Context, name string) error {
-	return ignoreMissing(s.retry(ctx, "delete", name, func(ctx context.Context, client *minio.Client) error {
-		return client.RemoveObject(ctx, s.bucket, s.prefix+name, minio.RemoveObjectOptions{})
+func (s *s3Bucket) Delete(ctx context.Context, name string) error {
+	return ignoreMissing(s.retry(ctx, "delete", name, func(ctx context.Context, client *s3.Client) error {
+		_, err := client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.bucket, Key: new(s.prefix + name)})
+		return err
 	}))
 }

@@ -8,7 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -16,14 +15,12 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/aws/retry"
-	"github.com/aws/aws-sdk-go-v2/config"
-	"github.com/aws/smithy-go/logging"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/smithy-go"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
 	"github.com/cenkalti/backoff/v5"
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 )
-
-// AWS's SDK finds the credentials, and minio-go sends the requests. dataplane/backup/DESIGN.md explains why.
 
 const (
 	// attemptTimeout limits one request to S3, and also one operation on a directory bucket. Transferring an object of
@@ -46,92 +43,52 @@ var (
 
 // s3Service sends requests to an endpoint, with current credentials and for the bucket's region.
 type s3Service struct {
-	endpoint  *url.URL
-	transport http.RoundTripper
+	settings s3Settings
 
-	region atomic.Pointer[string]     // as configured, until the service names another one; "" makes minio-go ask
 	config atomic.Pointer[aws.Config] // nil until the first request, and after its credentials have failed
-	client atomic.Pointer[s3Client]   // the client of the last request, or nil
-}
-
-// s3Client is a client with the settings that it cannot change.
-type s3Client struct {
-	*minio.Client
-	region string
-	keys   aws.Credentials
+	// options come from the first configuration that has yielded credentials. Later ones supply only credentials,
+	// because a changed or unreadable profile must not send the rest of a backup to another endpoint.
+	options atomic.Pointer[s3.Options]
+	region  atomic.Pointer[string] // nil until the service names another region than the configured one
 }
 
 // s3Request is one attempt at an operation.
-type s3Request func(context.Context, *minio.Client) error
+type s3Request func(context.Context, *s3.Client) error
 
-func newS3Service(address, region string) (*s3Service, error) {
-	if strings.ContainsAny(address, "@?#") { // the address may contain a secret
-		return nil, errors.New("the endpoint has a user, a query or a fragment: " +
-			"want https://HOST:PORT or http://HOST:PORT")
-	}
-	endpoint, err := url.Parse(address)
-	isHTTP := err == nil && (endpoint.Scheme == "http" || endpoint.Scheme == "https")
-	if !isHTTP || strings.Trim(endpoint.Path, "/") != "" {
-		return nil, fmt.Errorf("endpoint %q: want https://HOST:PORT or http://HOST:PORT", address)
-	}
-
-	s := &s3Service{endpoint: endpoint}
-	s.region.Store(&region)
-	if s.transport, err = newS3Transport(endpoint.Scheme == "https"); err != nil {
-		return nil, err
-	}
-	if _, err := s.clientFor(aws.Credentials{}); err != nil { // minio-go checks the host
-		return nil, fmt.Errorf("endpoint %q: %w", address, err)
-	}
-	return s, nil
-}
-
-// credentials looks in the same places as the AWS tools. It never falls back to an anonymous request.
-func (s *s3Service) credentials(ctx context.Context) (aws.Credentials, error) {
-	// The SDK prefers these keys too, but first fails on any broken profile in files that it then would not use.
-	if env, err := config.NewEnvConfig(); err == nil && env.Credentials.HasKeys() {
-		return env.Credentials, nil
-	}
-
+// client returns a client for one attempt. It never falls back to anonymous requests.
+func (s *s3Service) client(ctx context.Context) (*s3.Client, error) {
 	current := s.config.Load()
 	if current == nil {
-		regionOfSTS := cmp.Or(*s.region.Load(), "us-east-1")
-		loaded, err := config.LoadDefaultConfig(ctx,
-			config.WithDefaultRegion(regionOfSTS), config.WithLogger(logging.Nop{}))
+		loaded, err := s.settings.load(ctx)
 		if err != nil {
-			return aws.Credentials{}, err
+			return nil, fmt.Errorf("read the AWS profile and environment: %w", err)
 		}
 		current = &loaded
 		s.config.Store(current)
 	}
 
 	keys, err := current.Credentials.Retrieve(ctx)
-	if err != nil && ctx.Err() == nil {
-		s.config.Store(nil) // an operator may repair the files without restarting the node
-	}
-	return keys, err
-}
-
-// clientFor reuses the last client if it can, because a client remembers the region that it has asked for.
-func (s *s3Service) clientFor(keys aws.Credentials) (*s3Client, error) {
-	region := *s.region.Load()
-	if last := s.client.Load(); last != nil && last.region == region && last.keys == keys {
-		return last, nil
-	}
-
-	client, err := minio.New(s.endpoint.Host, &minio.Options{
-		Secure:     s.endpoint.Scheme == "https",
-		Transport:  s.transport,
-		Region:     region,
-		MaxRetries: 1, // s3Service.retry retries instead, because minio-go does not retry after a truncated response
-		Creds:      credentials.NewStaticV4(keys.AccessKeyID, keys.SecretAccessKey, keys.SessionToken),
-	})
 	if err != nil {
-		return nil, err
+		// The next call starts afresh, because an operator may repair the files without restarting the node, and
+		// because the SDK would make that call wait for a retrieval that hangs.
+		s.config.CompareAndSwap(current, nil)
+		return nil, fmt.Errorf("no credentials; "+
+			"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or check the profile or the IAM role: %w", err)
 	}
-	created := &s3Client{Client: client, region: region, keys: keys}
-	s.client.Store(created)
-	return created, nil
+
+	if s.options.Load() == nil {
+		options, err := s.settings.clientOptions(*current)
+		if err != nil {
+			s.config.CompareAndSwap(current, nil)
+			return nil, err
+		}
+		s.options.CompareAndSwap(nil, &options)
+	}
+
+	return s3.New(*s.options.Load(), func(o *s3.Options) {
+		o.Credentials = credentials.StaticCredentialsProvider{Value: keys}
+		o.Region = cmp.Or(aws.ToString(s.region.Load()), o.Region)
+	}), nil
 }
 
 // retry sends a request until it succeeds, or the service rejects it permanently.
@@ -147,31 +104,29 @@ func (s *s3Service) retry(ctx context.Context, request s3Request) error {
 	_, err := backoff.Retry(ctx, func() (none struct{}, _ error) {
 		ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 		defer cancel()
-		keys, err := s.credentials(ctx)
+		client, err := s.client(ctx)
 		if err != nil { // the SDK has already retried
-			return none, backoff.Permanent(fmt.Errorf("no credentials; "+
-				"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or check the profile or the IAM role: %w", err))
-		}
-		client, err := s.clientFor(keys)
-		if err != nil {
 			return none, backoff.Permanent(err)
 		}
 
-		err = request(ctx, client.Client)
+		err = fromSDKError(request(ctx, client))
 		if ctx.Err() == nil {
 			lastFailure = err
 		}
 
-		switch s3Err := minio.ToErrorResponse(err); {
-		case mayBeWrongRegion(s3Err) && s3Err.Region != client.region:
-			s.region.Store(&s3Err.Region)
+		rejection, isRejected := errors.AsType[*s3Error](err)
+		switch {
+		case !isRejected:
 			return none, err
-		case slices.Contains(staleKeyCodes, s3Err.Code) && !hasReloaded:
+		case rejection.mayBeWrongRegion() && rejection.region != client.Options().Region:
+			s.region.Store(&rejection.region)
+			return none, err
+		case slices.Contains(staleKeyCodes, rejection.code) && !hasReloaded:
 			hasReloaded = true
 			s.config.Store(nil)
 			return none, err
 		}
-		return none, classifyS3Error(err)
+		return none, rejection.classify()
 	}, backoff.WithBackOff(delays), backoff.WithMaxTries(maxAttempts))
 
 	if errors.Is(err, context.DeadlineExceeded) && lastFailure != nil { // a timeout alone does not tell what to fix
@@ -180,33 +135,71 @@ func (s *s3Service) retry(ctx context.Context, request s3Request) error {
 	return err
 }
 
-// mayBeWrongRegion reports whether an error names the bucket's region, with a status that a request for another region
-// would receive.
-func mayBeWrongRegion(s3Err minio.ErrorResponse) bool {
-	return s3Err.Region != "" && (s3Err.StatusCode/100 == 3 || s3Err.StatusCode == http.StatusBadRequest)
+// s3Error is a response that rejects a request.
+type s3Error struct {
+	status  int
+	code    string // empty if the body is not an error of S3
+	message string
+	region  string // the bucket's region, if the response names it
 }
 
-// classifyS3Error marks the errors that a retry cannot cure as permanent, and translates those that backup.Bucket
-// specifies.
-func classifyS3Error(err error) error {
-	s3Err := minio.ToErrorResponse(err)
-	status := s3Err.StatusCode
-	_, isThrottled := retry.DefaultThrottleErrorCodes[strings.TrimPrefix(s3Err.Code, "KMS.")]
-	isTemporary := isThrottled || slices.Contains(temporaryCodes, s3Err.Code) ||
-		status == http.StatusTooManyRequests || status == http.StatusRequestTimeout
+// Error implements error.
+func (e *s3Error) Error() string {
+	text := cmp.Or(e.message, http.StatusText(e.status))
+	return fmt.Sprintf("%s (%s)", text, strings.TrimSpace(fmt.Sprint(e.status, " ", e.code)))
+}
+
+// fromSDKError turns a rejection into an s3Error, and removes the SDK's long prefixes from its other errors.
+func fromSDKError(err error) error {
+	operation, isFromSDK := errors.AsType[*smithy.OperationError](err)
+	if !isFromSDK {
+		return err
+	}
+
+	failure, wasSent := errors.AsType[*smithyhttp.ResponseError](err)
+	switch {
+	case errors.Is(err, context.DeadlineExceeded) && !wasSent:
+		return operation.Err
+	case !wasSent: // the settings are invalid, for example the region
+		return backoff.Permanent(operation.Err)
+	case failure.HTTPStatusCode() == 0: // no response has arrived
+		return failure.Err
+	case failure.HTTPStatusCode() < http.StatusMultipleChoices: // the cause is not wrapped, as in cutShort
+		return errors.New("the response is not valid: " + failure.Err.Error())
+	}
+
+	rejection := &s3Error{status: failure.HTTPStatusCode(), region: failure.Response.Header.Get(regionHeader)}
+	if cause, hasCode := errors.AsType[smithy.APIError](err); hasCode {
+		rejection.code = cause.ErrorCode()
+		rejection.message = cause.ErrorMessage()
+	}
+	return rejection
+}
+
+// mayBeWrongRegion reports whether the error names the bucket's region, with a status that a request for another region
+// would receive.
+func (e *s3Error) mayBeWrongRegion() bool {
+	return e.region != "" && (e.status/100 == 3 || e.status == http.StatusBadRequest)
+}
+
+// classify marks the errors that a retry cannot cure as permanent, and translates those that backup.Bucket specifies.
+func (e *s3Error) classify() error {
+	_, isThrottled := retry.DefaultThrottleErrorCodes[strings.TrimPrefix(e.code, "KMS.")]
+	isTemporary := isThrottled || slices.Contains(temporaryCodes, e.code) ||
+		e.status == http.StatusTooManyRequests || e.status == http.StatusRequestTimeout
 
 	switch {
-	case s3Err.Code == minio.NoSuchKey:
+	case e.code == "NoSuchKey":
 		return backoff.Permanent(fs.ErrNotExist)
-	case status == http.StatusRequestedRangeNotSatisfiable:
+	case e.status == http.StatusRequestedRangeNotSatisfiable:
 		return backoff.Permanent(io.ErrUnexpectedEOF)
 	case isTemporary:
-		return err
-	case status == http.StatusMovedPermanently && s3Err.Region != "":
-		return backoff.Permanent(fmt.Errorf("the bucket is in region %s; use an endpoint there: %w", s3Err.Region, err))
-	case status == http.StatusMovedPermanently || status/100 == 4 || status == http.StatusInsufficientStorage:
-		return backoff.Permanent(err)
+		return e
+	case e.status == http.StatusMovedPermanently && e.region != "":
+		return backoff.Permanent(fmt.Errorf("the bucket is in region %s; use an endpoint there: %w", e.region, e))
+	case e.status == http.StatusMovedPermanently || e.status/100 == 4 || e.status == http.StatusInsufficientStorage:
+		return backoff.Permanent(e)
 	default:
-		return err
+		return e
 	}
 }

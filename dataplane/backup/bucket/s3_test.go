@@ -23,7 +23,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// TestMain keeps all tests away from the credentials of the machine, and from its metadata service.
+// TestMain keeps all tests away from the credentials of the machine, from its metadata service and from all real
+// hosts. Only requests to loopback bypass the proxy, where nothing listens.
 func TestMain(m *testing.M) {
 	for _, variable := range os.Environ() {
 		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
@@ -35,6 +36,9 @@ func TestMain(m *testing.M) {
 	os.Setenv("AWS_SHARED_CREDENTIALS_FILE", os.DevNull)
 	os.Setenv("AWS_ACCESS_KEY_ID", "id")
 	os.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
+	os.Setenv("HTTP_PROXY", "http://127.0.0.1:1")
+	os.Setenv("HTTPS_PROXY", "http://127.0.0.1:1")
+	os.Setenv("NO_PROXY", "localhost")
 	m.Run()
 }
 
@@ -47,7 +51,7 @@ func must(t *testing.T, errs ...error) {
 
 // reply is a response of a stand-in.
 type reply struct {
-	status int
+	status int // 0 breaks the connection without a response
 	body   string
 	region string // the header X-Amz-Bucket-Region
 	isCut  bool   // the connection breaks after the body
@@ -85,6 +89,9 @@ func newStandIn(t *testing.T) *standIn {
 		}
 
 		io.Copy(io.Discard, r.Body)
+		if answer.status == 0 {
+			panic(http.ErrAbortHandler)
+		}
 		w.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
 		w.Header().Set("X-Amz-Bucket-Region", answer.region)
 		w.WriteHeader(answer.status)
@@ -150,6 +157,9 @@ func TestTemporaryFailuresAreRetried(t *testing.T) {
 		"the same, cut short":        {status: 200, body: slowDown.body[:len(xmlHeader)+12], isCut: true},
 		"the same, cut before it":    {status: 200, body: "     ", isCut: true},
 		"page with status 200":       {status: 200, body: "<!DOCTYPE html><html><body>Maintenance</body></html>"},
+		"no response":                {},
+		"error cut short":            {status: 503, body: "<Error><Co", isCut: true},
+		"proxy's page":               {status: 502, body: "<html><body>Bad gateway<br></body></html>"},
 		"503":                        errorReply(503, "SlowDown"),
 		"429":                        errorReply(429, "SlowDown"),
 		"408 without a body":         {status: 408},
@@ -226,6 +236,19 @@ func TestListingEndsOnlyWithItsLastPage(t *testing.T) {
 	}
 }
 
+func TestListingDecodesNamesOnlyIfTheyAreEncoded(t *testing.T) {
+	t.Parallel()
+	for encoding, want := range map[string]string{"<EncodingType>url</EncodingType>": "a b+", "": "a+b%2B"} {
+		s := newStandIn(t)
+		s.failRequest(1, &reply{status: 200,
+			body: "<ListBucketResult>" + encoding + "<Contents><Key>nightly/a+b%2B</Key></Contents></ListBucketResult>"})
+		got, err := s.open(t, "").ListAfter(t.Context(), "", "", 5)
+		if err != nil || len(got) != 1 || got[0].Name != want {
+			t.Errorf("with %q: got %v, %v; want %q", encoding, got, err, want)
+		}
+	}
+}
+
 func TestOnlyListingsMayKeepSilent(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -237,8 +260,7 @@ func TestOnlyListingsMayKeepSilent(t *testing.T) {
 		<-r.Context().Done()
 	}))
 	defer server.Close()
-	transport, err := newS3Transport(false /* isSecure */)
-	must(t, err)
+	transport := newS3Transport(nil /* roots */)
 	transport.normal.ResponseHeaderTimeout = time.Millisecond
 	client := &http.Client{Transport: transport}
 
@@ -263,6 +285,7 @@ func TestPermanentFailuresEndAtOnce(t *testing.T) {
 		requests int
 	}{
 		{errorReply(403, "AccessDenied"), "AccessDenied", 1},
+		{&reply{status: 403, body: "<html><body>Blocked<br></body></html>"}, "Forbidden", 1},
 		{errorReply(404, "NoSuchBucket"), "NoSuchBucket", 1},
 		{errorReply(507, "XMinioStorageFull"), "XMinioStorageFull", 1},
 		{errorReply(301, "PermanentRedirect"), "PermanentRedirect", 1},
