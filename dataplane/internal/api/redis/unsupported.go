@@ -18,6 +18,8 @@ type unsupportedError struct {
 	reason  status.UnsupportedReason
 	text    string // the message after resp.UnsupportedCode
 	command string // a name from this package's tables, never a client's bytes; "" until withCommand sets it
+
+	isUnknownToRedis bool // the Redis that INFO reports lacks the command too: see unknownCommand
 }
 
 func unsupported(reason status.UnsupportedReason, text string) unsupportedError {
@@ -26,7 +28,12 @@ func unsupported(reason status.UnsupportedReason, text string) unsupportedError 
 
 func overLimit(text string) unsupportedError { return unsupported(status.UnsupportedLimit, text) }
 
-func (e unsupportedError) Error() string { return resp.UnsupportedCode + e.text }
+func (e unsupportedError) Error() string {
+	if e.isUnknownToRedis {
+		return "ERR " + e.text + " (" + strings.TrimSpace(resp.UnsupportedCode) + ")"
+	}
+	return resp.UnsupportedCode + e.text
+}
 
 func (e unsupportedError) reply() resp.Reply { return resp.Unsupported(e.text) }
 
@@ -86,6 +93,10 @@ var probes = strings.Fields("acl client cluster command config debug lastsave la
 
 // unknownCommand returns an error with the wording that client libraries look for. words is the command as the client
 // sent it, and name is its normal form, such as "client|tracking".
+//
+// Libraries try a recent command or a module's, and fall back if the error begins with "ERR unknown command". A command
+// that Redis 7.2 lacks too therefore gets that reply, although it is still reported and still aborts a transaction.
+// The older commands keep UNSUPPORTED, because their callers expect no such error, and phpredis would hide an ERR.
 func unknownCommand(words [][]byte, name string) error {
 	text := fmt.Sprintf("%.64s", words[0])
 	if len(words) > 1 {
@@ -94,10 +105,16 @@ func unknownCommand(words [][]byte, name string) error {
 	text = "unknown command '" + text + "'"
 
 	parent, _, _ := strings.Cut(name, "|")
+	missing := func(text, label string) error {
+		e := unsupported(status.UnsupportedCommand, text)
+		e.command = label
+		e.isUnknownToRedis = label == status.OtherCommand || slices.Contains(newerCommands, label)
+		return e
+	}
+
 	for _, known := range []string{name, parent} {
 		if feature, ok := featureOf[known]; ok {
-			text += ": Holdfast has no " + feature + "; see " + docsPage
-			return withCommand(unsupported(status.UnsupportedCommand, text), known)
+			return missing(text+": Holdfast has no "+feature+"; see "+docsPage, known)
 		}
 	}
 
@@ -107,11 +124,10 @@ func unknownCommand(words [][]byte, name string) error {
 	}
 
 	// The metrics use only known names, so that a client cannot add series.
-	label := status.OtherCommand
 	if slices.Contains(otherMissingCommands, parent) {
-		label = parent
+		return missing(text, parent)
 	}
-	return withCommand(unsupported(status.UnsupportedCommand, text), label)
+	return missing(text, status.OtherCommand)
 }
 
 // featureOf maps each command in missingFeatures to its feature.
@@ -125,9 +141,13 @@ var featureOf = func() map[string]string {
 	return features
 }()
 
-// otherMissingCommands lists further commands of Redis that the metrics and the status report by name.
-var otherMissingCommands = strings.Fields("bgrewriteaof bgsave digest dump failover migrate monitor object psync " +
-	"replconf replicaof restore save script shutdown slaveof sync")
+// otherMissingCommands lists further commands of Redis that the metrics and the status report by name. With
+// missingFeatures and probes, it covers all commands of Redis 7.2 that Holdfast lacks.
+var otherMissingCommands = strings.Fields("bgrewriteaof bgsave digest dump failover lolwut migrate monitor object " +
+	"pfdebug pfselftest psync replconf replicaof restore restore-asking save script shutdown slaveof sync")
+
+// newerCommands lists the commands in otherMissingCommands and missingFeatures that Redis has added after 7.2.
+var newerCommands = strings.Fields("digest xackdel xdelex " + missingFeatures["expiry of hash fields"])
 
 // missingFeatures lists the features of Redis that Holdfast lacks, each with its commands.
 var missingFeatures = map[string]string{

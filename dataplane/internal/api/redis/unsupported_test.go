@@ -47,6 +47,7 @@ func TestUnsupportedCommandAbortsEverything(t *testing.T) {
 		"HSETEX {a}new EX 9 FIELDS 1 f v":                         "hsetex command",
 		"DELEX {a}text IFDEQ 0123456789abcdef":                    "delex command",
 		"SET {a}new 1 IFDNE 0123456789abcdef":                     "set command",
+		"HEXPIRE {a}new 9 FIELDS 1 f":                             "hexpire command",
 		"DIGEST {a}text":                                          "digest command",
 		"PFADD {a}new 1":                                          "pfadd command",
 		"SWAPDB 0 1":                                              "swapdb command",
@@ -79,8 +80,13 @@ func TestUnsupportedCommandAbortsEverything(t *testing.T) {
 				if !strings.HasPrefix(command, "EVAL") {
 					forms = append(forms, "EVAL redis.call('incr',KEYS[1])redis.pcall(unpack(ARGV)) 5 {a}1 {a}list {a}new {a}text {a}malformed "+command)
 				}
+				isUnknownToRedis := slices.Contains([]string{"DIGEST", "HEXPIRE", "JSON.SET"}, strings.Fields(command)[0])
 				for _, form := range forms {
-					c.run(form + " -> -UNSUPPORTED ...")
+					if form == command && isUnknownToRedis {
+						c.run(form + " -> -ERR unknown command ...")
+					} else {
+						c.run(form + " -> -UNSUPPORTED ...")
+					}
 					c.pipeline("MULTI -> +OK\n INCR {a}1 -> +QUEUED\n" + form + " -> ...\n INCR {a}2 -> +QUEUED\n EXEC -> -...")
 					c.run("EXISTS {a}1 {a}2 {a}new -> :0")
 				}
@@ -91,6 +97,21 @@ func TestUnsupportedCommandAbortsEverything(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Lettuce, Jedis, Redisson and phpredis recognize an unknown command only if the error begins with ERR.
+func TestLibrariesCanFallBackFromNewerCommands(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		n.dial(StandalonePort).run(`
+			HPTTL h FIELDS 1 f -> -ERR unknown command 'HPTTL': Holdfast has no expiry of hash fields; see ` + docsPage + ` (UNSUPPORTED)
+			xdelex s IDS 1 0-1 -> -ERR unknown command 'xdelex': Holdfast has no streams...
+			INCREX n           -> -ERR unknown command 'INCREX'...
+			BF.ADD filter a    -> -ERR unknown command 'BF.ADD'...
+			XDEL s 0-1         -> -UNSUPPORTED unknown command 'XDEL'...
+			SCRIPT KILL        -> -UNSUPPORTED unknown command 'SCRIPT KILL'...
+			LOLWUT             -> -UNSUPPORTED unknown command 'LOLWUT'...`)
+	})
 }
 
 func TestErrorOfRedisFailsOnlyItsCommand(t *testing.T) {
@@ -116,7 +137,7 @@ func TestUnsupportedCommandsAreReported(t *testing.T) {
 	withNode(t, authorized, func(t *testing.T, n *testNode) {
 		c := n.dialWith(n.newToken(access.Read, ""))
 		for i := range 400 {
-			c.run(fmt.Sprint("secret", i, " -> -UNSUPPORTED unknown command ..."))
+			c.run(fmt.Sprint("secret", i, " -> -ERR unknown command ..."))
 		}
 		c.run("SELECT 16 -> -UNSUPPORTED ...\n GET a -> -UNSUPPORTED ...")
 		if got, want := n.unsupportedSeries(), []string{"get database 1", "other command 400", "select database 1"}; !slices.Equal(got, want) {
@@ -136,7 +157,7 @@ func TestUnsupportedCommandsAreReported(t *testing.T) {
 		}
 
 		for name := range strings.FieldsSeq(missingFeatures["pub/sub"] + " " + missingFeatures["geospatial indexes"] + " " + missingFeatures["streams"]) {
-			c.run(name + " -> -UNSUPPORTED ...")
+			c.run(name + " -> -...")
 		}
 		if got := recent(); len(got) != status.MaxUnsupported || got[len(got)-1].Command != "xtrim" {
 			t.Errorf("got %+v, want the last %d commands", got, status.MaxUnsupported)
