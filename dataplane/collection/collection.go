@@ -24,6 +24,7 @@ type Collection struct {
 	jsonBytes int      // the sum of maxSize over the elements
 	changes   uint32   // see Changes
 	needsSort bool     // SetScore was called since the last Sort
+	isShared  bool     // added, elements and index belong to a Cache; see unshare
 }
 
 // An element refers to its bytes by offsets instead of pointers, so that the garbage collector need not scan it.
@@ -140,6 +141,7 @@ func (c *Collection) SetScore(member []byte, score float64) {
 
 // Insert inserts values into a list, before a position.
 func (c *Collection) Insert(at int, values ...[]byte) {
+	c.unshare()
 	inserted := make([]element, len(values))
 	for i, value := range values {
 		inserted[i].json = c.extend(appendQuoted(c.added, value))
@@ -151,6 +153,7 @@ func (c *Collection) Insert(at int, values ...[]byte) {
 
 // Delete deletes the elements at the positions [from, to).
 func (c *Collection) Delete(from, to int) {
+	c.unshare()
 	for _, e := range c.elements[from:to] {
 		c.jsonBytes -= c.maxSize(e)
 	}
@@ -159,6 +162,7 @@ func (c *Collection) Delete(from, to int) {
 
 // DeleteAt deletes the elements at positions, which may repeat. It returns how many it has deleted.
 func (c *Collection) DeleteAt(positions ...int) int {
+	c.unshare()
 	for _, i := range positions {
 		if e := &c.elements[i]; e.json != deletedMark {
 			c.jsonBytes -= c.maxSize(*e)

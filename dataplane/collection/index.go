@@ -47,6 +47,7 @@ func (c *Collection) Find(name []byte) (i int, ok bool) {
 
 // findOrAdd returns the element with the given name, appending it if necessary.
 func (c *Collection) findOrAdd(name []byte) *element {
+	c.unshare()
 	if i, ok := c.Find(name); ok {
 		return &c.elements[i]
 	}

@@ -2,12 +2,14 @@ package redis
 
 import (
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/collection"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
@@ -201,4 +203,74 @@ func TestLocalGetChecksType(t *testing.T) {
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		n.dial(StandalonePort).run("HSET local f v -> :1\n GET local -> -WRONGTYPE ...")
 	})
+}
+
+// largeHash returns the JSON of a hash with 1,000 fields, which all have the same value.
+func largeHash(text string) string {
+	fields := make([]string, 1000)
+	for i := range fields {
+		fields[i] = fmt.Sprintf(`"field:%d":%q`, i, text)
+	}
+	return "{" + strings.Join(fields, ",") + "}"
+}
+
+// The test is not parallel, because it counts allocations, and stops the garbage collector, which empties the cache.
+func TestRepeatedReadsDecodeOnce(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	data := []byte(largeHash("old"))
+	run := func(commands ...string) (reply resp.Reply) {
+		values := []*value{{key: []byte("h"), exists: true, format: entry.HashFormat, data: data}}
+		for _, command := range commands {
+			p, err := parseExample(argsOf(strings.Fields(command)))
+			noError(t, err)
+			reply = p.apply(values, nil)
+		}
+		return reply
+	}
+
+	if got := run("HGET h field:1", "HSET h field:1 new", "HGET h field:1"); got.Content() != "new" {
+		t.Errorf("got %q after a change, want new", got.Content())
+	}
+
+	var got resp.Reply
+	allocated := allocatedBy(func() { got = run("HGET h field:1") })
+	if got.Content() != "old" {
+		t.Errorf("got %q after a change that was not committed, want old", got.Content())
+	}
+	if limit := collection.DecodedSize(collection.Hash, data) / 2; allocated > limit {
+		t.Errorf("a second HGET allocates %d bytes, want at most %d", allocated, limit)
+	}
+}
+
+// BenchmarkHGet runs the plan of HGET on a hash of 1,000 fields. Each read has a new copy of the JSON, as it would from
+// a file or another node.
+func BenchmarkHGet(b *testing.B) {
+	// The garbage collector empties the cache, so let the heap grow to about 48 MiB, as it does in a small node.
+	defer debug.SetGCPercent(debug.SetGCPercent(1200))
+
+	p, err := parseExample(argsOf([]string{"HGET", "h", "field:500"}))
+	if err != nil {
+		b.Fatal(err)
+	}
+
+	versions := []string{largeHash("0123456789"), largeHash("9876543210")}
+	for _, c := range []struct {
+		name           string
+		keys, versions int
+	}{
+		{"one key", 1, 1},
+		{"64 keys", 64, 1},
+		{"changing value", 1, 2},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			b.ReportAllocs()
+			for i := 0; b.Loop(); i++ {
+				key := []byte{byte(i % c.keys)}
+				v := &value{key: key, exists: true, format: entry.HashFormat, data: []byte(versions[i%c.versions])}
+				if reply := p.apply([]*value{v}, nil); reply.IsError() {
+					b.Fatal(reply.Content())
+				}
+			}
+		})
+	}
 }
