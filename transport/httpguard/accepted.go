@@ -51,6 +51,26 @@ func (c Conn) MarkAuthenticated() {
 // is closed and its commands must not run. As with AbortIfPaused, call it after setting a command's deadline.
 func (c Conn) WasPaused() bool { return c.limited != nil && c.limited.wasPaused() }
 
+// HasClientLeft reports whether the client has closed or reset the connection, even if input is still unread. It neither
+// blocks nor reads. A client that has closed only its sending side counts too, because TCP shows no difference.
+func (c Conn) HasClientLeft() (hasLeft bool) {
+	if c.limited == nil {
+		return false
+	}
+
+	switch socket := c.limited.Conn.(type) {
+	case syscall.Conn:
+		raw, err := socket.SyscallConn()
+		if err == nil {
+			err = raw.Control(func(fd uintptr) { hasLeft = hasPeerClosed(fd) })
+		}
+		return hasLeft || err != nil // after an error, the server has closed the connection
+	case interface{ HasPeerClosed() bool }: // the connection is in memory
+		return socket.HasPeerClosed()
+	}
+	return false
+}
+
 // ClientClock returns the clock by which the client's speed should be judged. It is nil if no Listener has accepted
 // the connection.
 func (c Conn) ClientClock() *ClientClock {

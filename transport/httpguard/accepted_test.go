@@ -2,9 +2,12 @@ package httpguard
 
 import (
 	"crypto/tls"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -93,6 +96,50 @@ func TestPortsShareSlotsButNotPauses(t *testing.T) {
 			t.Errorf("got paused: %v and %v, want only the second port", patient.WasPaused(), impatient.WasPaused())
 		}
 	})
+}
+
+func TestHasClientLeft(t *testing.T) {
+	t.Parallel()
+	if runtime.GOOS != "linux" && runtime.GOOS != "darwin" {
+		t.Skip("the system is not supported")
+	}
+
+	for name, leave := range map[string]func(*net.TCPConn) error{
+		"close":      (*net.TCPConn).Close,
+		"half close": (*net.TCPConn).CloseWrite,
+		"reset":      func(c *net.TCPConn) error { return errors.Join(c.SetLinger(0), c.Close()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inner, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+			noError(t, err)
+			l := NewListener(inner, ConnLimits{MaxConns: 10}, monotonicClock(), slog.New(slog.DiscardHandler))
+			defer l.Close()
+			client, err := new(net.Dialer).DialTCP(t.Context(), "tcp", netip.AddrPort{}, netip.MustParseAddrPort(l.Addr().String()))
+			noError(t, err)
+			defer client.Close()
+			server := acceptFrom(t, l)
+
+			// One byte stays unread, like the rest of a pipeline, or the alert with which TLS closes.
+			_, err = io.WriteString(client, "ab")
+			noError(t, err)
+			_, err = server.Read(make([]byte, 1))
+			noError(t, err)
+			if ConnOf(server).HasClientLeft() {
+				t.Fatal("a client that waits has left")
+			}
+
+			noError(t, leave(client))
+			timeout := time.After(time.Minute)
+			for poll := time.Tick(time.Millisecond); !ConnOf(server).HasClientLeft(); <-poll {
+				select {
+				case <-timeout:
+					t.Fatal("the client has not left")
+				default:
+				}
+			}
+		})
+	}
 }
 
 type revokedAll struct{}

@@ -241,6 +241,16 @@ func (c *conn) CloseWrite() error {
 	return nil
 }
 
+// HasPeerClosed reports whether the incoming stream has ended or is broken, even if data is still unread.
+func (c *conn) HasPeerClosed() bool {
+	f := c.in
+	f.network.mu.Lock()
+	defer f.network.mu.Unlock()
+
+	hasEndArrived := f.writerClosed && !f.network.isBlocked(f.route) && !time.Now().Before(f.lastArrival)
+	return hasEndArrived || f.err != nil
+}
+
 // endStream sends the end of the outgoing stream, unless the stream has ended or is broken. The caller holds mu.
 func (c *conn) endStream() {
 	if !c.out.writerClosed && c.out.err == nil {
