@@ -122,6 +122,7 @@ func (c *deletionCounts) add(d *routing.Decision) {
 		c.unknown++
 	case d.Verdict == routing.Responded && d.Response.Outcome == replica.Overloaded:
 		c.overloaded++
+	case d.Verdict == routing.Responded && d.Response.Outcome == replica.PreconditionFailed: // the key is gone
 	case d.Verdict != routing.Responded || d.Response.Outcome != replica.Done:
 		c.unavailable++
 	case d.Response.Result.Existed:
@@ -147,31 +148,51 @@ func (c *deletionCounts) problem(total int) *problem {
 }
 
 // deleteAll deletes each of the items independently. The timeout applies to all of them together.
+//
+// A client that has given up may write the keys again, so only the listed values are deleted at first. A key that has
+// changed since the list must go too, because its new value may be derived from the old one, but only while the client
+// still waits.
 func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout time.Duration) (counts deletionCounts) {
+	deadline := g.backend.Now().Add(timeout)
+	httpguard.AbortIfPaused(ctx) // the deadline would not count an earlier pause of the process
+
+	listed := func(i int) replica.Operation { return request.DeletionOf(items[i].Name, items[i].ETag) }
+	changed := g.deleteEach(ctx, len(items), listed, deadline, &counts)
+
+	anyValue := func(i int) replica.Operation { return replica.Operation{Action: replica.Delete, Key: changed[i]} }
+	g.deleteEach(ctx, len(changed), anyValue, deadline, &counts)
+	return counts
+}
+
+// deleteEach runs n deletions, unless the client has left. It returns the keys that have a value other than the expected
+// one, and counts the others.
+func (g *Gateway) deleteEach(
+	ctx context.Context, n int, deletion func(i int) replica.Operation, deadline replica.Time, counts *deletionCounts,
+) (changed [][]byte) {
 	m := g.backend.Map()
-	if m == nil { // since the keys were listed, the node was fenced: another process has replaced it
-		return deletionCounts{unavailable: len(items)}
+	isFenced := m == nil // since the keys were listed, another process has replaced the node
+	if n == 0 || isFenced || ctx.Err() != nil {
+		counts.unavailable += n
+		return nil
 	}
 
 	f := g.requests.AcquireForwarder(request.NoBody)
-	now := g.backend.Now()
 	defer f.Finish()
-	httpguard.AbortIfPaused(ctx) // the deadline below would not count an earlier pause of the process
-
-	f.Operations = slices.Grow(f.Operations, len(items))
-	for i := range items {
-		key := items[i].Name
-		f.Add(replica.Operation{
-			Action:    replica.Delete,
-			Partition: partition.Of(key, len(m.Partitions)),
-			Key:       key,
-			Deadline:  now.Add(timeout),
-		})
+	f.Operations = slices.Grow(f.Operations, n)
+	for i := range n {
+		op := &f.Add(deletion(i)).Op
+		op.Partition = partition.Of(op.Key, len(m.Partitions))
+		op.Deadline = deadline
 	}
-	f.Run(ctx, now)
+	f.Run(ctx, g.backend.Now())
 
 	for i := range f.Operations {
-		counts.add(&f.Operations[i].Decision)
+		o := &f.Operations[i]
+		if o.Decision.Verdict == routing.Responded && request.HasOtherValue(&o.Decision.Response) {
+			changed = append(changed, o.Op.Key)
+		} else {
+			counts.add(&o.Decision)
+		}
 	}
-	return counts
+	return changed
 }
