@@ -207,6 +207,7 @@ func (f *fakeCluster) apply(op *replica.Operation) replica.Response {
 		}
 	default:
 		a.Outcome = replica.PreconditionFailed
+		a.Result = entry.Result{Sequence: v.etag.Sequence, Existed: v.exists}
 		if f.transact(asTransaction(op)).FailedCheck == transaction.NoFailedCheck {
 			a.Outcome = replica.Done
 			a.Replicas = 2
@@ -309,7 +310,12 @@ func (f *fakeCluster) List(_ context.Context, _ partition.NodeID, q *listing.Que
 		case len(page.Items) == q.Limit:
 			page.More = true
 		default:
-			page.Items = append(page.Items, listing.Item{Name: []byte(key)})
+			page.Items = append(page.Items, listing.Item{Name: []byte(key), ETag: f.values[key].etag})
+		}
+	}
+	if q.Offsets {
+		for _, id := range partitions {
+			page.Offsets = append(page.Offsets, listing.PartitionOffset{Partition: id, Lineage: 1, Sequence: f.sequence})
 		}
 	}
 	f.listedKeys.Add(int64(len(page.Items)))
