@@ -16,8 +16,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/transport/wait"
@@ -96,14 +96,17 @@ func withMinIO(ctx context.Context, binary, dir string, use func(address string)
 	}
 	defer server.Stop(5 * time.Second)
 
-	s3, err := minio.New(addresses[0], &minio.Options{Creds: credentials.NewStaticV4(minioAccount, minioAccount, "")})
-	if err != nil {
-		return err
-	}
+	client := s3.New(s3.Options{
+		BaseEndpoint: new("http://" + addresses[0]),
+		UsePathStyle: true,
+		Region:       "us-east-1",
+		Credentials:  credentials.NewStaticCredentialsProvider(minioAccount, minioAccount, ""),
+	})
 	starting, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	err = wait.Until(starting, "MinIO creates a bucket", func(ctx context.Context) error {
-		return s3.MakeBucket(ctx, s3Bucket, minio.MakeBucketOptions{})
+		_, err := client.CreateBucket(ctx, &s3.CreateBucketInput{Bucket: new(s3Bucket)})
+		return err
 	})
 	if err != nil {
 		return fmt.Errorf("%w\n%s", err, server.LogTail(10))
