@@ -1,8 +1,12 @@
 package redis
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
@@ -12,7 +16,8 @@ import (
 const maxOperations = 1000
 
 // A split command writes its keys independently, not as one transaction. To save log entries, a large deletion sends
-// the keys of a partition in bundles, each of which is one operation.
+// the keys of a partition in bundles, each of which is one operation. If it needs several steps, it is also a bulk
+// deletion, which spares new values once its client has left: see bulk_deletion.go.
 
 const (
 	// maxKeysPerBundle is how many keys may share an operation.
@@ -30,12 +35,27 @@ func (a *attempt) writeEach() (resp.Reply, error) {
 		// One log entry per key would take longer than the timeout.
 		bundleSize = maxKeysPerBundle
 	}
+	rest := makeBundles(a.server.backend.Map(), writes, bundleSize)
+
+	var d *bulkDeletion // nil if one step suffices
+	if len(nextBundles(rest)) < len(rest) {
+		var err error
+		if d, err = a.beginBulkDeletion(); err != nil {
+			return resp.Null, err
+		}
+	}
 
 	all := transaction.Result{
 		FailedCheck: transaction.NoFailedCheck,
 		Operations:  make([]transaction.OperationResult, len(writes)),
 	}
-	for rest := makeBundles(a.server.backend.Map(), writes, bundleSize); len(rest) > 0; {
+	for len(rest) > 0 {
+		if d != nil && d.client.HasClientLeft() {
+			a.deleteOldValues(d, slices.Concat(rest...))
+			a.written = inDoubt // this also keeps the later commands of the pipeline from running
+			return resp.Null, errPartial
+		}
+
 		bundles := nextBundles(rest)
 		rest = rest[len(bundles):]
 		if err := a.writeBundles(bundles, all.Operations); err != nil {
@@ -45,13 +65,65 @@ func (a *attempt) writeEach() (resp.Reply, error) {
 			a.written = inDoubt
 			return resp.Null, errPartial
 		}
-
-		// Each step of a large deletion gets a new timeout, because a cache's clear() must not fail due to its size.
-		if bundleSize > 1 {
-			a.call = a.call.Renewed()
+		if d != nil {
+			a.renewCall()
 		}
 	}
 	return a.job.replyTo(&all), nil
+}
+
+// renewCall gives the next step of a large deletion a new timeout, because a cache's clear() must not fail due to its
+// size.
+func (a *attempt) renewCall() request.Call {
+	a.call = a.call.Renewed()
+	return a.call
+}
+
+func (a *attempt) beginBulkDeletion() (*bulkDeletion, error) {
+	m, failure := a.call.Map()
+	if failure != nil {
+		return nil, failure
+	}
+	partitions := map[partition.ID]bool{}
+	for _, key := range a.job.keys {
+		partitions[partition.Of(key, len(m.Partitions))] = true
+	}
+
+	d := &bulkDeletion{client: a.job.client, newCall: a.renewCall, written: &a.written}
+	hold := func(bytes int) error { return a.memory.hold(bytes, ownTime(&a.call)) }
+	return d, d.begin(&a.call, slices.Sorted(maps.Keys(partitions)), hold)
+}
+
+// deleteOldValues runs the deletions with the given indexes after the client has left, up to the first failure. It sends
+// an operation for each key, because one new value would fail the check of a whole bundle.
+func (a *attempt) deleteOldValues(d *bulkDeletion, indexes []int) {
+	if a.job.hidesAbsence { // the time until the reply would reveal how many of the keys exist
+		return
+	}
+
+	for step := range slices.Chunk(indexes, maxOperations) {
+		reads := make([]replica.Operation, len(step))
+		for n, i := range step {
+			reads[n] = replica.Operation{Action: replica.Get, Key: a.job.write.Then[i].Key, MaxValueSize: request.SizeOnly}
+		}
+		results := make([]request.Result, len(step))
+		call := d.newCall()
+		call.ReadVersions(reads, results, func(int) bool { return false })
+
+		var ops []replica.Operation
+		for n := range results {
+			if results[n].Failure != nil {
+				return
+			}
+			if found := &results[n].Response; found.Outcome == replica.Found {
+				etag := entry.ETag{Lineage: found.Lineage, Sequence: found.Result.Sequence}
+				ops = append(ops, request.DeletionOf(reads[n].Key, etag))
+			}
+		}
+		if d.delete(ops) != nil {
+			return
+		}
+	}
 }
 
 // writeBundles sends bundles concurrently, and stores the result of each write at its index in out. If any bundles
