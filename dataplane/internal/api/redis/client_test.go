@@ -75,9 +75,10 @@ func requiredVerbs(t *testing.T, digest string) map[access.Verbs][][]string {
 	// These commands write without reading, depend on their options, or have no examples.
 	exceptions := map[access.Verbs]string{
 		r: "WATCH k,GETEX k,SORT k,EVAL_RO return 1 k,EVALSHA_RO " + digest + " 1 k",
-		w: "SET k 1,SET k 1 KEEPTTL,SET k 1 PXAT 1,SETEX k 9 1,PSETEX k 9 1,MSET k 1 k2 2,MSETEX 2 k 1 k2 2 EX 9,DEL k,UNLINK k k2",
+		w: "SET k 1,SET k 1 KEEPTTL,SET k 1 PXAT 1,SETEX k 9 1,PSETEX k 9 1,MSET k 1 k2 2,MSETEX 2 k 1 k2 2 EX 9,DEL k,UNLINK k k2," +
+			"DELEX k",
 		r | w: "SET k 1 NX,SET k 1 XX,SET k 1 IFEQ 1,SET k 1 GET,MSETEX 1 k 1 NX,GETEX k EX 9,SORT k STORE k," +
-			"EVAL return 1 k,EVALSHA " + digest + " 1 k",
+			"SET k 1 IFNE 1,DELEX k IFEQ 1,DELEX k IFNE 1,EVAL return 1 k,EVALSHA " + digest + " 1 k",
 		l:     "SCAN 0,KEYS *,DBSIZE,INFO keyspace,RANDOMKEY",
 		l | w: "FLUSHDB,FLUSHALL",
 	}
