@@ -167,10 +167,19 @@ func (req *readRequest) respond(resp *replica.Response) *problem {
 
 	h := req.setHeaders(resp)
 	h[headerETag] = []string{tag.String()}
-	// A cache may store a value and revalidate it by its ETag, but must never answer a GET that waits.
-	if req.method != request.MethodWait {
+
+	// A cache may store a value and revalidate it by its ETag, and then repeats each header that the 304 omits. It must
+	// neither answer a GET that waits, nor repeat the route and the timing of one request for another.
+	if req.method != request.MethodWait && req.trace == nil {
 		h[headerCacheControl] = noCache
 	}
+
+	// The time left is the only property of a value that changes under the same ETag, so a 304 has it too. Removing a
+	// TTL changes the ETag, which makes a cache replace all headers.
+	if resp.ExpiresIn > 0 {
+		h[headerExpiresIn] = []string{strconv.FormatFloat(resp.ExpiresIn.Seconds(), 'f', 3, 64)}
+	}
+
 	if status == http.StatusNotModified {
 		req.outcome = request.OutcomeNotModified
 		req.w.WriteHeader(status)
@@ -200,9 +209,6 @@ func (req *readRequest) setValueHeaders(h http.Header, resp *replica.Response) {
 	size := max(len(resp.Value), resp.OmittedSize)
 	if size > autoLengthSize || req.r.Method == http.MethodHead || req.w.isHTTP2 {
 		h[headerContentLength] = []string{formatLength(size)}
-	}
-	if resp.ExpiresIn > 0 {
-		h[headerExpiresIn] = []string{strconv.FormatFloat(resp.ExpiresIn.Seconds(), 'f', 3, 64)}
 	}
 
 	h[headerContentType] = bytesType
