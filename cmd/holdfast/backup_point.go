@@ -26,9 +26,8 @@ func (p *pointInTime) UnmarshalText(text []byte) error {
 		p.isLatest = true
 		return nil
 	}
-	if err := p.time.UnmarshalText(text); err != nil || p.time.IsZero() {
-		return errors.New("want a time with its zone, such as 2026-03-01T14:03:00Z or 2026-03-01T15:03:00+01:00, " +
-			"or latest")
+	if err := (*zonedTime)(&p.time).UnmarshalText(text); err != nil || p.time.IsZero() {
+		return errors.New("want " + wantZonedTime + ", or latest")
 	}
 	return nil
 }
