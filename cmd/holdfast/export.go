@@ -45,13 +45,13 @@ func (c *exportCommand) export(
 	case c.Partial && c.forbidsSnapshot():
 		return usageErrorf("--partial requires a snapshot; leave out --snapshot=false")
 	case c.forbidsSnapshot():
-		return c.exportList(ctx, kv, w)
+		return c.exportList(ctx, kv, cluster, w)
 	case c.Snapshot != nil || c.Partial || c.Prefix == "":
 		return c.exportSnapshot(ctx, t, cluster, w)
 	}
 
 	// Falling back is possible only before the first key, because the snapshot would repeat what was printed.
-	err := c.exportList(ctx, kv, w)
+	err := c.exportList(ctx, kv, cluster, w)
 	if w.keys > 0 || !snapshotMaySucceed(ctx, kv, err) {
 		return err
 	}
@@ -63,12 +63,20 @@ func (c *exportCommand) export(
 func (c *exportCommand) forbidsSnapshot() bool { return c.Snapshot != nil && !*c.Snapshot }
 
 // exportList prints the keys of a list. A key that changes meanwhile may appear with its old or its new value.
-func (c *exportCommand) exportList(ctx context.Context, kv *client.Client, w *exportWriter) error {
+func (c *exportCommand) exportList(ctx context.Context, kv *client.Client, cluster *admin.Client, w *exportWriter) error {
+	clock := newClusterClock(ctx, kv, cluster)
 	for item, err := range kv.List(ctx, c.Prefix, client.WithValues()) {
 		if err != nil {
 			return w.abort(err)
 		}
-		if err := w.write(&item); err != nil {
+
+		var expiresAt time.Time
+		if item.HasTTL {
+			if expiresAt, err = clock(time.Now().Add(item.ExpiresIn)); err != nil {
+				return w.abort(err)
+			}
+		}
+		if err := w.write(&item, expiresAt); err != nil {
 			return w.abort(err)
 		}
 	}
@@ -183,10 +191,9 @@ func (c *exportCommand) exportBackup(
 			Value:           v.Value,
 			Size:            len(v.Value),
 			HasTTL:          v.TTL > 0,
-			ExpiresIn:       v.TTL - time.Since(m.Time), // the TTL counts from the time of the backup
 			ContentType:     v.Format.ContentType(),
 			ContentEncoding: v.Format.ContentEncoding(),
-		})
+		}, m.Time.Add(v.TTL)) // the TTL counts from the cluster time of the backup
 	}}
 	for id := range partition.ID(len(m.Partitions)) {
 		if err := r.Read(ctx, m, id, visitor); err != nil {
@@ -206,9 +213,9 @@ type exportWriter struct {
 	keys int
 }
 
-func (w *exportWriter) write(i *client.Item) error {
+func (w *exportWriter) write(i *client.Item, expiresAt time.Time) error {
 	w.keys++
-	return printJSONLine(w.out, newExportLine(i))
+	return printJSONLine(w.out, newExportLine(i, expiresAt))
 }
 
 // finish marks the export as complete, and flushes it.

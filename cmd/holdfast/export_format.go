@@ -39,15 +39,16 @@ const maxExportLineBytes = 64 << 20
 // extend the value's life.
 type exportLine struct {
 	listedItem
-	ExpiresAt *time.Time `json:"expires_at,omitzero"`
+	ExpiresAt *zonedTime `json:"expires_at,omitzero"` // a cluster time
 }
 
-func newExportLine(i *client.Item) exportLine {
+// newExportLine returns the line of an item. expiresAt replaces the item's ExpiresIn, and counts only if it has a TTL.
+func newExportLine(i *client.Item, expiresAt time.Time) exportLine {
 	const withValue = true
 	line := exportLine{listedItem: newListedItem(i, withValue)}
 	if i.HasTTL {
 		line.ExpiresIn = nil
-		line.ExpiresAt = new(time.Now().Add(i.ExpiresIn).UTC().Truncate(time.Millisecond))
+		line.ExpiresAt = new(zonedTime(expiresAt.Truncate(time.Millisecond)))
 	}
 	return line
 }
@@ -71,7 +72,7 @@ var exportFields = map[string]string{
 	"key_base64":   "a string in base64",
 	"value":        "a string; to store JSON, encode it as a string, as tojson does in jq",
 	"value_base64": "a string in base64",
-	"expires_at":   `a time such as "2026-03-01T14:03:00Z"`,
+	"expires_at":   wantZonedTime,
 	"expires_in":   "expires_at instead",
 	"size":         "a whole number",
 	"is_prefix":    "false",
@@ -125,16 +126,24 @@ func parseExportTrailer(line string) *exportTrailer {
 }
 
 // record converts a line that parseExportLine has accepted into the importer's input.
-func (l *exportLine) record() importer.Record {
+func (l *exportLine) record(clock clusterClock) (importer.Record, error) {
 	r := importer.Record{
 		Key:             string(l.Bytes()),
 		Value:           l.ValueBase64,
 		ContentType:     l.ContentType,
 		ContentEncoding: l.Encoding,
-		ExpiresAt:       l.ExpiresAt,
 	}
 	if l.Value != nil {
 		r.Value = []byte(*l.Value)
 	}
-	return r
+
+	if l.ExpiresAt != nil {
+		now := time.Now()
+		clusterNow, err := clock(now)
+		if err != nil {
+			return r, err
+		}
+		r.ExpiresAt = new(now.Add(time.Time(*l.ExpiresAt).Sub(clusterNow)))
+	}
+	return r, nil
 }

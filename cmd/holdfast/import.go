@@ -31,12 +31,12 @@ func (c *importCommand) Run(ctx context.Context, t *terminal, kv *client.Client,
 	case strings.Contains(c.File, "://"): // the error from opening it as a file would reveal the URL's password
 		return usageErrorf("a URL needs its flag: holdfast import --from URL")
 	}
-	return c.importFile(ctx, t, kv)
+	return c.importFile(ctx, t, kv, newClusterClock(ctx, kv, cluster))
 }
 
 // importFile imports an export file, carrying on after failures. It prints the lines that failed, followed by a
 // trailer, so that its output is itself an export that can be imported again.
-func (c *importCommand) importFile(ctx context.Context, t *terminal, kv *client.Client) error {
+func (c *importCommand) importFile(ctx context.Context, t *terminal, kv *client.Client, clock clusterClock) error {
 	in, err := t.openInput(c.File)
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func (c *importCommand) importFile(ctx context.Context, t *terminal, kv *client.
 	defer in.Close()
 
 	progress := newImportProgress(t, "import", sizeOf(in))
-	complete, err := importLines(ctx, in, importer.New(kv), progress)
+	complete, err := importLines(ctx, in, importer.New(kv), clock, progress)
 	progress.close()
 
 	trailer := exportTrailer{End: complete}
@@ -101,7 +101,7 @@ func sizeOf(in io.Reader) int64 {
 // importLines imports every line. It reads past trailers, because the input may consist of several concatenated
 // exports. complete reports whether the very last line was an end marker, and none of the exports has failed.
 func importLines(
-	ctx context.Context, in io.Reader, to *importer.Importer, progress *importProgress,
+	ctx context.Context, in io.Reader, to *importer.Importer, clock clusterClock, progress *importProgress,
 ) (complete bool, _ error) {
 	defer to.Wait(ctx) // the counts are final only after the last batch
 
@@ -121,7 +121,7 @@ func importLines(
 
 		// A final line without a newline arrives together with the error.
 		if line = strings.TrimSpace(line); line != "" {
-			trailer := importLine(ctx, number, line, to, progress)
+			trailer := importLine(ctx, number, line, to, clock, progress)
 			if trailer != nil && !trailer.End {
 				hasFailedExport = true
 			}
@@ -153,9 +153,14 @@ func readLine(r *bufio.Reader) (string, error) {
 }
 
 // importLine adds a key to the next batch. It returns nil unless the line ends an export.
-func importLine(ctx context.Context, number int, line string, to *importer.Importer, p *importProgress) *exportTrailer {
+func importLine(
+	ctx context.Context, number int, line string, to *importer.Importer, clock clusterClock, p *importProgress,
+) *exportTrailer {
 	size := len(line) + len("\n")
 	done := func(err error) {
+		if errors.Is(err, importer.ErrTTLTooLong) {
+			err = usageErrorf(`field "expires_at": %w; leave the field out if the key should never expire`, err)
+		}
 		if err != nil {
 			err = fmt.Errorf("line %d: %w", number, err)
 		}
@@ -163,13 +168,20 @@ func importLine(ctx context.Context, number int, line string, to *importer.Impor
 	}
 
 	item, trailer, err := parseExportLine(line)
-	switch {
-	case err != nil:
+	if err != nil {
 		done(usageError(err))
-	case trailer != nil:
-		to.Flush(ctx) // in a pipe, the next export may not begin for a while
-	default:
-		to.Add(ctx, item.record(), done)
+		return nil
 	}
-	return trailer
+	if trailer != nil {
+		to.Flush(ctx) // in a pipe, the next export may not begin for a while
+		return trailer
+	}
+
+	record, err := item.record(clock)
+	if err != nil {
+		done(err)
+		return nil
+	}
+	to.Add(ctx, record, done)
+	return nil
 }

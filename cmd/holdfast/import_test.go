@@ -161,6 +161,9 @@ func TestImportNamesLineAndField(t *testing.T) {
 		{`{"key":7,"value":""}`, `field "key": want a string`, exitUsage},
 		{`{"key":"b","value_base64":"?"}`, `field "value_base64": want a string in base64`, exitUsage},
 		{`{"key":"b","value":"","expires_at":"tomorrow"}`, `field "expires_at": want a time`, exitUsage},
+		{`{"key":"b","value":"","expires_at":"2001-01-09 12:00:00"}`, `field "expires_at": want a time with its zone`, exitUsage},
+		{`{"key":"b","value":"","expires_at":"2011-01-09 12:00:00+01:00"}`, `field "expires_at": the expiry is more than ten years away`, exitUsage},
+		{`{"key":"b","value":"","expires_at":"9999-12-31T23:59:59Z"}`, `field "expires_at": the expiry is more than ten years away`, exitUsage},
 		{`{"key":"b","value":"","ttl":"30m"}`, `unknown field "ttl": want key, value, expires_at`, exitUsage},
 		{`{"key":"b"}`, `field "value" is missing`, exitUsage},
 		{`[{"key":"b","value":""}]`, "want one JSON object on each line", exitUsage},
@@ -203,8 +206,13 @@ func FuzzParseExportLine(f *testing.F) {
 		if err != nil && strings.ContainsFunc(err.Error(), unicode.IsControl) {
 			t.Errorf("%q: got the error %q, want no control character in it", text, err)
 		}
-		if err == nil && trailer == nil && line.record().Key == "" {
-			t.Errorf("%q: got a record without a key", text)
+		if err != nil || trailer != nil {
+			return
+		}
+
+		record, err := line.record(func(local time.Time) (time.Time, error) { return local, nil })
+		if err != nil || record.Key == "" {
+			t.Errorf("%q: got the key %q and the error %v, want a key", text, record.Key, err)
 		}
 	})
 }
@@ -245,6 +253,11 @@ func TestImportKeepsTimeOfExpiry(t *testing.T) {
 
 		var batch []byte
 		target := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/v1/cluster" {
+				writeClusterTime(w, time.Now())
+				return
+			}
+
 			batch, _ = io.ReadAll(r.Body)
 			w.Header().Set("Holdfast-Node", "n1")
 			io.WriteString(w, `{"results":[{"status":200,"etag":"\"0000002a-7\""}]}`)
@@ -353,6 +366,11 @@ func TestSlowBatchDoesNotExtendTTLs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		batches := make(chan string, 2)
 		target := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/v1/cluster" {
+				writeClusterTime(w, time.Now())
+				return
+			}
+
 			batch, _ := io.ReadAll(r.Body)
 			if len(batches) == 0 {
 				<-time.After(3 * time.Second)

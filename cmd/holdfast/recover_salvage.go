@@ -116,9 +116,9 @@ func (o *salvageOutput) Item(item salvage.Item) error {
 	}
 
 	// The TTL has kept running since the node stopped, so that an import brings back no value that has expired.
-	expiresIn := item.TimeLeft
-	if !item.ExpiresAt.IsZero() {
-		expiresIn = time.Until(item.ExpiresAt)
+	expiresAt := item.ExpiresAt
+	if expiresAt.IsZero() { // the directories record no cluster time, and there is no cluster to ask
+		expiresAt = time.Now().Add(item.TimeLeft)
 	}
 
 	return to.write(&client.Item{
@@ -126,10 +126,9 @@ func (o *salvageOutput) Item(item salvage.Item) error {
 		Value:           item.Value,
 		Size:            len(item.Value),
 		HasTTL:          item.TimeLeft > 0,
-		ExpiresIn:       expiresIn,
 		ContentType:     item.Format.ContentType(),
 		ContentEncoding: item.Format.ContentEncoding(),
-	})
+	}, expiresAt)
 }
 
 // Warn implements salvage.Output.

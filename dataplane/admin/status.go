@@ -2,7 +2,9 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"iter"
+	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -43,6 +45,33 @@ func (c *Client) DataBytes(ctx context.Context) (total int64, _ error) {
 // Cluster returns the cluster's identity, settings and coordinators, as the first responding server sees them.
 func (c *Client) Cluster(ctx context.Context) (*mapjson.Cluster, error) {
 	return queryMap(ctx, c, c.maps.Cluster, "/v1/cluster")
+}
+
+// ClockOffset returns how far this machine's clock is ahead of the first responding server, which may be a proxy. It
+// relies on the Date header, so it requires no permission, and is precise only to a second. Prefer the cluster time
+// that [Client.Cluster] returns, because one server's clock may be wrong too.
+//
+// Experimental: this may change in any release.
+func (c *Client) ClockOffset(ctx context.Context) (offset time.Duration, _ error) {
+	err := c.firstResponse(ctx, c.Servers(), func(ctx context.Context, server *Server) error {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, server.url+"/v1/caller", http.NoBody)
+		if err != nil {
+			return err
+		}
+		resp, err := roundTrip(c.unpooled, req)
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+
+		date, err := http.ParseTime(resp.Header.Get("Date"))
+		if err != nil {
+			return fmt.Errorf("%s: the response has no valid Date header", req.URL)
+		}
+		offset = time.Since(date)
+		return nil
+	})
+	return offset, err
 }
 
 // Coordinators returns the coordinators and the ID of their leader, which is empty if there is none. It prefers the

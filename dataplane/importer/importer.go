@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
 // An import sends a few batches at the same time. They are small, so that each node has room for them, and
@@ -32,19 +33,22 @@ const maxTTLError = time.Second
 // key is left in place, because the importer does not remember whether it wrote that value or another client did.
 var ErrExpired = errors.New("the value has expired")
 
+// ErrTTLTooLong means that a record expires later than a cluster allows.
+var ErrTTLTooLong = errors.New("the expiry is more than ten years away")
+
 // Record is a key with its value.
 type Record struct {
 	Key             string
 	Value           []byte
 	ContentType     string
 	ContentEncoding string
-	ExpiresAt       *time.Time // nil if the value never expires
+	ExpiresAt       *time.Time // by this machine's clock; nil if the value never expires
 }
 
 // timeLeft returns the TTL that a write of the record needs now. The record must have an ExpiresAt.
 func (r *Record) timeLeft() time.Duration { return time.Until(*r.ExpiresAt).Truncate(time.Millisecond) }
 
-// operation returns the operation that sets the key now, or ErrExpired.
+// operation returns the operation that sets the key now, ErrExpired or ErrTTLTooLong.
 func (r *Record) operation() (client.Op, error) {
 	var options []client.Option
 	if r.ContentType != "" {
@@ -57,6 +61,9 @@ func (r *Record) operation() (client.Op, error) {
 		ttl := r.timeLeft()
 		if ttl <= 0 {
 			return client.Op{}, ErrExpired
+		}
+		if ttl > request.MaxTTL {
+			return client.Op{}, ErrTTLTooLong
 		}
 		options = append(options, client.TTL(ttl))
 	}
@@ -87,7 +94,7 @@ func New(c *client.Client) *Importer {
 }
 
 // Add adds a record to the next batch. The last record of a key wins. Another goroutine calls done once: with nil,
-// ErrExpired or an error of the client.
+// ErrExpired, ErrTTLTooLong or an error of the client.
 func (i *Importer) Add(ctx context.Context, r Record, done func(error)) {
 	// Concurrent batches may be applied in any order, so an earlier record of the same key must be written first.
 	if _, isPending := i.pendingKeys.Load(r.Key); isPending {
@@ -169,7 +176,7 @@ func settle(ctx context.Context, batch []write, attempt int, results []client.Op
 	return again
 }
 
-// prepare returns the records that have not expired, with their operations. It completes the others with ErrExpired.
+// prepare returns the records that can be written, with their operations. It completes the others with their errors.
 func prepare(batch []write) (live []write, operations []client.Op) {
 	live = make([]write, 0, len(batch))
 	operations = make([]client.Op, 0, len(batch))
