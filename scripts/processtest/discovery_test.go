@@ -25,9 +25,8 @@ func (s *shell) waitFor(command string, output ...string) {
 
 // An instance registers again after it has expired. A consumer learns of both changes, but of no renewal.
 func TestDiscoveryRecipeRegistersAgain(t *testing.T) {
-	plainOnly(t)
 	t.Parallel()
-	worker := startWorker(t, start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}).Nodes[0].HTTP)
+	worker := startWorker(t, start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}).Nodes[0])
 	const events = `echo $(grep -oE '"(synced|put|delete|expired)"' events | tr -d '"')`
 
 	worker.want("follow > events &")
@@ -47,7 +46,6 @@ func TestDiscoveryRecipeRegistersAgain(t *testing.T) {
 
 // No live instance disappears when the primary of its service crashes or hangs, or when all servers restart in turn.
 func TestDiscoveryRecipeKeepsLiveInstances(t *testing.T) {
-	plainOnly(t)
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3, Partitions: 4})
 	user := newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...)
@@ -59,9 +57,8 @@ func TestDiscoveryRecipeKeepsLiveInstances(t *testing.T) {
 
 	// Each instance prefers another node, so every fault also takes away the first server of one of them.
 	var instances []*shell
-	addresses := c.HTTPAddresses()
 	for i := range c.Nodes {
-		s := startWorker(t, strings.Join(slices.Concat(addresses[i:], addresses[:i]), ","))
+		s := startWorker(t, slices.Concat(c.Nodes[i:], c.Nodes[:i])...)
 		s.want(fmt.Sprintf("unset HOLDFAST_TIMEOUT; keep_alive i-%d 10.0.0.%[1]d:80 > responses &", i))
 		s.waitFor("head -1 responses", `{"succeeded":false,...}`)
 		instances = append(instances, s)

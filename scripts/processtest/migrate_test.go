@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
 const migratePage = "../../docs/use/migrate.md"
@@ -94,7 +96,9 @@ func TestMigrateFromRDBFileAndBackToRedis(t *testing.T) {
 func TestMigrateJSON(t *testing.T) {
 	t.Parallel()
 	needTools(t, "jq")
-	startClientShell(t, startImportTarget(t).nodes[0].HTTP).runSection("From and to JSON")
+	plainAndSecure(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}, func(t *testing.T, c *cluster.Cluster) {
+		startNodeShell(t, c.Nodes...).runSection("From and to JSON")
+	})
 }
 
 // waitForOutput repeats a command until it has that output.

@@ -7,7 +7,6 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"regexp"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -20,13 +19,13 @@ import (
 var functionDefinition = regexp.MustCompile(`^\w+\(\) \{`)
 
 // startWorker starts a shell that has the functions of recipes.md.
-func startWorker(t *testing.T, server string) *shell {
+func startWorker(t *testing.T, nodes ...*cluster.Member) *shell {
 	t.Helper()
-	s := startClientShell(t, server)
+	s := startNodeShell(t, nodes...)
 	s.run(shownCommand{text: "export HOLDFAST_TIMEOUT=2m"})
 	for _, c := range shownCommands(t, "../../docs/use/recipes.md") {
 		if functionDefinition.MatchString(c.text) {
-			c.text = strings.ReplaceAll(c.text, documentedNode, server)
+			c.text = atNode(c.text, nodes[0])
 			s.run(c)
 		}
 	}
@@ -78,7 +77,7 @@ func TestLockRecipeHasOneOwner(t *testing.T) {
 			t.Parallel()
 			node := start(t, cluster.Options{Nodes: 3, Partitions: 4}).Nodes[0]
 			proxy, applied, resume := startLateProxy(t, node)
-			first, second := startWorker(t, node.HTTP), startWorker(t, node.HTTP)
+			first, second := startWorker(t, node), startWorker(t, node)
 
 			first.want(test.before)
 			first.want("ttl=1; { HOLDFAST_SERVER=" + proxy + " " + test.request + " first || owns || echo lost; } > response &")
@@ -103,9 +102,8 @@ func TestLockRecipeHasOneOwner(t *testing.T) {
 
 // Concurrent workers neither overdraw an account nor share an address.
 func TestTransferAndIndexRecipesUnderContention(t *testing.T) {
-	plainOnly(t)
 	t.Parallel()
-	worker := startWorker(t, start(t, cluster.Options{Nodes: 3, Partitions: 16}).Nodes[0].HTTP)
+	worker := startWorker(t, start(t, cluster.Options{Nodes: 3, Partitions: 16}).Nodes[0])
 	worker.want("holdfast put accounts/ada 100")
 	worker.want("(for i in {1..5}; do transfer ada bob 30 & done; wait) | grep -c insufficient", "2")
 	worker.want(`echo $(holdfast get accounts/ada) $(holdfast get accounts/bob)`, "10 90")
@@ -115,7 +113,6 @@ func TestTransferAndIndexRecipesUnderContention(t *testing.T) {
 
 // Other workers have claimed the oldest 100 jobs. A worker finds the next one, and no job is claimed twice.
 func TestQueueRecipeLooksBeyondClaimedJobs(t *testing.T) {
-	plainOnly(t)
 	t.Parallel()
 	node := start(t, cluster.Options{Nodes: 3, Partitions: 4}).Nodes[0]
 	user := newClient(t, client.Config{}, node)
@@ -126,7 +123,7 @@ func TestQueueRecipeLooksBeyondClaimedJobs(t *testing.T) {
 	_, err := user.Batch(t.Context(), puts)
 	must(t, err)
 
-	worker := startWorker(t, node.HTTP)
+	worker := startWorker(t, node)
 	worker.want("claim first", "{100}")
 	worker.want("holdfast list --prefix attempts/", "attempts/{100}")
 }
