@@ -63,7 +63,9 @@ func (c *exportCommand) export(
 func (c *exportCommand) forbidsSnapshot() bool { return c.Snapshot != nil && !*c.Snapshot }
 
 // exportList prints the keys of a list. A key that changes meanwhile may appear with its old or its new value.
-func (c *exportCommand) exportList(ctx context.Context, kv *client.Client, cluster *admin.Client, w *exportWriter) error {
+func (c *exportCommand) exportList(
+	ctx context.Context, kv *client.Client, cluster *admin.Client, w *exportWriter,
+) error {
 	clock := newClusterClock(ctx, kv, cluster)
 	for item, err := range kv.List(ctx, c.Prefix, client.WithValues()) {
 		if err != nil {
