@@ -3,7 +3,7 @@ package bucket
 import (
 	"bytes"
 	"context"
-	"crypto/md5"
+	"crypto/md5" //nolint:gosec // S3 requires MD5 for Content-MD5, which only detects damage
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -71,7 +71,7 @@ func (s *s3Bucket) Put(ctx context.Context, name string, data []byte) error {
 // Upload implements backup.Bucket. The service compares the MD5 of what it receives.
 func (s *s3Bucket) Upload(ctx context.Context, name string, data io.ReaderAt, size int64) error {
 	return s.retry(ctx, "write", name, func(ctx context.Context, client *s3.Client) error {
-		sum := md5.New()
+		sum := md5.New() //nolint:gosec // see the import
 		if _, err := io.CopyN(sum, io.NewSectionReader(data, 0, size), size); err != nil {
 			return backoff.Permanent(err)
 		}

@@ -91,7 +91,10 @@ func (a *attempt) beginBulkDeletion() (*bulkDeletion, error) {
 
 	d := &bulkDeletion{client: a.job.client, newCall: a.renewCall, written: &a.written}
 	hold := func(bytes int) error { return a.memory.hold(bytes, ownTime(&a.call)) }
-	return d, d.begin(&a.call, slices.Sorted(maps.Keys(partitions)), hold)
+	if err := d.begin(&a.call, slices.Sorted(maps.Keys(partitions)), hold); err != nil {
+		return nil, err
+	}
+	return d, nil
 }
 
 // deleteOldValues runs the deletions with the given indexes after the client has left, up to the first failure. It sends
