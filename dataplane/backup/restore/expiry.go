@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // A backup contains the TTL that each value had left at its point in time. A restore deducts the time that has passed
@@ -79,18 +80,33 @@ func (a aging) ttlsCountFrom() time.Time {
 }
 
 // measureAge prepares the deduction of the backup's age, by the time of the cluster that c reaches.
-func (r *Restore) measureAge(ctx context.Context, c *client.Client) (err error) {
+func (r *Restore) measureAge(ctx context.Context, c *client.Client) error {
+	ask := askTime(ctx, c.Cluster)
+	clock, err := backup.ReadClock(ctx, ask)
+	if err != nil {
+		return err
+	}
+	now := time.Now()
+	r.clockError = now.Round(0).Sub(clock.At(now))
+
 	if r.KeepsExpired {
 		return nil
 	}
-	r.aging, err = newAging(ctx, r.Manifest.Time, r.Manifest.IsTimeConfirmed, func() (time.Time, bool, error) {
-		cluster, err := c.Cluster(ctx)
+	r.aging, err = newAging(ctx, r.Manifest.Time, r.Manifest.IsTimeConfirmed, ask)
+	return err
+}
+
+// askTime returns the function with which backup.ReadClock asks a cluster for its time.
+func askTime(
+	ctx context.Context, describe func(context.Context) (*mapjson.Cluster, error),
+) func() (time.Time, bool, error) {
+	return func() (time.Time, bool, error) {
+		cluster, err := describe(ctx)
 		if err != nil {
 			return time.Time{}, false, err
 		}
 		return cluster.Time, cluster.IsTimeConfirmed, nil
-	})
-	return err
+	}
 }
 
 // ttlCounts counts the selected keys that had a TTL at the point in time. It is safe for concurrent use.

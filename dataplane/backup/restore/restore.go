@@ -46,6 +46,8 @@ type Restore struct {
 	changes *changeSet // what has changed since the backup, or nil
 	aging   aging
 	ttls    ttlCounts
+
+	clockError time.Duration // how far this machine's clock is ahead of the target's cluster time
 }
 
 // checkClusterVersion rejects a cluster whose nodes may misread the backup's values.
@@ -157,12 +159,12 @@ func (r *Restore) writeKeys(ctx context.Context, b batcher, id partition.ID, s s
 	return t, b.flush(ctx)
 }
 
-// clockMargin is subtracted from a backup's age, so that no result is dropped early if this machine's clock is ahead.
+// clockMargin is subtracted from a backup's age, so that no result is dropped early if a cluster's time is wrong.
 const clockMargin = 5 * time.Minute
 
 // timeLeft returns what remains now of the TTL that a result had in the backup. It is not positive after the expiry.
 func (r *Restore) timeLeft(ttl time.Duration) time.Duration {
-	age := max(0, time.Since(r.Manifest.Time)-clockMargin)
+	age := max(0, time.Since(r.Manifest.Time)-r.clockError-clockMargin)
 	return (ttl - age).Truncate(time.Millisecond)
 }
 

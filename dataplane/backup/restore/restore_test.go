@@ -44,9 +44,12 @@ func TestResultsAgeWithTheBackup(t *testing.T) {
 			clockMargin + time.Second: 59 * time.Second,
 			time.Hour:                 0,
 		} {
-			r := Restore{Manifest: &backup.Manifest{Summary: backup.Summary{Time: time.Now().Add(-age)}}}
-			if got := max(0, r.timeLeft(time.Minute)); got != want {
-				t.Errorf("after %v: got %v, want %v", age, got, want)
+			for _, clockError := range []time.Duration{0, 2 * time.Hour, -2 * time.Hour} {
+				point := time.Now().Add(-clockError - age)
+				r := Restore{Manifest: &backup.Manifest{Summary: backup.Summary{Time: point}}, clockError: clockError}
+				if got := max(0, r.timeLeft(time.Minute)); got != want {
+					t.Errorf("after %v, with a clock that is %v ahead: got %v, want %v", age, clockError, got, want)
+				}
 			}
 		}
 	})
