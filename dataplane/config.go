@@ -420,7 +420,7 @@ func (c *Config) sharedSettings() map[string]string {
 		"redis-atomic-multi-key": describePresence(!c.Redis.SplitMultiKey),
 		"redis-pipeline-order":   pipelineOrder,
 		"redis-max-keys":         strconv.Itoa(c.Redis.MaxKeys),
-		"redis-timeout":          c.Redis.Timeout.String(),
+		"redis-timeout":          c.Redis.DescribeTimeout(),
 		"http-idle-timeout":      c.Limits.IdleTimeout.String(),
 		"allowed-origins":        cmp.Or(origins, notSet),
 		"audit-log":              describePresence(c.Authorization.AuditLog != ""),

@@ -315,6 +315,7 @@ func (c *conn) clientSetInfo(args [][]byte) resp.Reply {
 		return c.errorReplyWithoutMoved(err)
 	}
 	c.client.update(func() { *field = string(args[3]) })
+	c.resends.resender = c.findResender()
 	return resp.OK
 }
 

@@ -57,6 +57,7 @@ type conn struct {
 	client    client
 	pipeline  pipeline
 	multi     multi
+	resends   resendGuard
 	isAsking  bool      // the last command was ASKING
 	isClosing bool      // the connection closes after the replies so far
 	isLogged  bool      // the request log was on at the last command
@@ -165,7 +166,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 
 	c.output.flush()
-	if !c.reader.IsInsideCommand() && c.backlog.isEmpty() {
+	if c.isBetweenCommands() {
 		c.endClientPipeline()
 		isInTransaction := c.multi.isOpen || c.multi.isConditional()
 		if c.lifetime.IsOver() && !isInTransaction {
@@ -175,6 +176,9 @@ func (c *conn) Read(b []byte) (int, error) {
 	c.memory.shrink()
 	return c.awaitInput(b)
 }
+
+// isBetweenCommands reports whether all input so far has been parsed.
+func (c *conn) isBetweenCommands() bool { return !c.reader.IsInsideCommand() && c.backlog.isEmpty() }
 
 // endClientPipeline forgets the failures, redirections and waits of the commands so far. The client's pipeline has
 // ended when all of them have their replies and none is partly received, so they must not affect the next one.
@@ -206,6 +210,9 @@ func (c *conn) awaitInput(b []byte) (n int, err error) {
 		return c.backlog.take(b), nil
 	}
 
+	if c.resends.resender != nil {
+		defer c.noteInput(time.Now(), c.isBetweenCommands())
+	}
 	c.awaitClient(c.stop, func() int {
 		n, err = c.socket.Read(b)
 		return n
@@ -226,9 +233,11 @@ func (c *conn) shouldGather() bool {
 	return !c.server.isBusy() && c.memory.needed() < maxGatherBytes
 }
 
-// isBusy reports whether the node has no request memory to spare for longer rounds.
+// isBusy reports whether the node has no request memory to spare for longer rounds. Backlogs do not count, because
+// they have a limit of their own, and shorter rounds would only make them last longer.
 func (s *Server) isBusy() bool {
-	return s.requests.RequestMemory.InUse() > min(s.requests.Limits.RequestMemory/4, busyNodeBytes)
+	inUse := s.requests.RequestMemory.InUse() - s.backlogBytes.Load()
+	return inUse > min(s.requests.Limits.RequestMemory/4, busyNodeBytes)
 }
 
 // readMore reads the rest of a pipeline that is longer than the read buffer. It returns 0 if the commands should run
@@ -316,7 +325,7 @@ func (c *conn) timeLeft() time.Duration {
 	if c.isCompletingExec() {
 		return time.Until(c.execDeadline)
 	}
-	return c.server.limits.Timeout - c.timeWaited
+	return c.timeout() - c.timeWaited
 }
 
 // newCall begins a request to the cluster. It first sends the replies that have waited, because a client that hears
@@ -324,6 +333,8 @@ func (c *conn) timeLeft() time.Duration {
 // may have sent its commands to another node in the meantime.
 func (c *conn) newCall() request.Call {
 	s := c.server
+	c.drainInput()
+	c.resends.reserveRejectionTime(c.backlog.bytes)
 	if time.Since(c.flushedAt) >= maxReplyDelay {
 		c.flushedAt = time.Now()
 		c.output.flush()

@@ -26,10 +26,12 @@ type outage struct {
 	until  replica.Time
 }
 
-// noteOutage records the node's current outage if a failed attempt has waited for it in vain.
+// noteOutage records the node's current outage if a failed attempt has waited for it in vain. A shortened timeout may
+// end during an ordinary failover, for which other clients must still wait.
 func (s *Server) noteOutage(a *attempt) {
 	m := s.backend.Map()
-	if m == nil || a.call.TimeLeft() > 0 || s.requests.MayTryTurn(a.job.keys) {
+	wasShortened := a.call.Timeout() < s.limits.Timeout
+	if m == nil || wasShortened || a.call.TimeLeft() > 0 || s.requests.MayTryTurn(a.job.keys) {
 		return
 	}
 

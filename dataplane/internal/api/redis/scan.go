@@ -234,7 +234,7 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 		}
 
 		// Stop after enough keys, or after a quarter of the timeout.
-		if len(rest) > 0 && (count <= 0 || k.call.TimeLeft() < s.limits.Timeout*3/4) {
+		if len(rest) > 0 && (count <= 0 || k.call.TimeLeft() < k.call.Timeout()*3/4) {
 			return cursorAt(rest[0], nil), keys, nil
 		}
 	}
@@ -296,7 +296,7 @@ func (s *Server) keyOfCursor(
 		limit = min(growth*limit, maxPageKeys)
 		var unfinished []scanPosition
 		for _, from := range searches {
-			if k.call.TimeLeft() <= s.limits.Timeout/2 {
+			if k.call.TimeLeft() <= k.call.Timeout()/2 {
 				return nil, latest, nil
 			}
 			page, err := k.list([]partition.ID{id}, from.key, limit)

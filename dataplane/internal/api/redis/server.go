@@ -41,7 +41,7 @@ const ClusterService = "redis-cluster"
 // These are the defaults and the bounds of Limits.
 const (
 	// defaultTimeout outlasts the failover of a node that stops together with the leading coordinator. It stays below
-	// 3 s, after which go-redis sends a command again.
+	// 3 s, after which go-redis before 9.22 sends a command again.
 	defaultTimeout       = 2900 * time.Millisecond
 	defaultMaxKeys       = 10_000
 	defaultScriptWorkers = 4
@@ -61,6 +61,7 @@ type Limits struct {
 	ScriptMemory     int           // the memory limit of each of these processes, in bytes
 	DisableScripts   bool          // rejects EVAL, SCRIPT and their relatives
 
+	IsTimeoutExplicit bool // Timeout also applies to the clients that would resend a command sooner by default
 	LacksScriptMemory bool // rejects scripts, because a worker might cause an OOM kill
 }
 
@@ -71,6 +72,14 @@ func (l Limits) WithDefaults() Limits {
 	l.ScriptWorkers = cmp.Or(l.ScriptWorkers, defaultScriptWorkers)
 	l.ScriptMemory = cmp.Or(l.ScriptMemory, sandbox.DefaultMemory)
 	return l
+}
+
+// DescribeTimeout returns the timeout as "holdfast status" compares it between nodes.
+func (l Limits) DescribeTimeout() string {
+	if l.IsTimeoutExplicit && l.Timeout == defaultTimeout {
+		return l.Timeout.String() + " for all clients"
+	}
+	return l.Timeout.String()
 }
 
 // Validate reports everything that is wrong with the limits. Call WithDefaults first.
