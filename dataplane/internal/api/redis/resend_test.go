@@ -252,3 +252,28 @@ func TestLongPipelineDoesNotBlockWriteOfResender(t *testing.T) {
 		}
 	})
 }
+
+func TestClientsWithShorterWaitDoNotOvertakeOthersOnHotKey(t *testing.T) {
+	t.Parallel()
+	const latency = 10 * time.Millisecond
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		n.latency.Store(int64(latency))
+		var writers sync.WaitGroup
+		defer writers.Wait()
+		for range 4 {
+			<-time.After(latency / 2)
+			c := n.dialAs(StandalonePort, "redis-rb", "6.1.1")
+			writers.Go(func() {
+				for range 50 {
+					c.do("HINCRBY", "b", "ruby", "1")
+					<-time.After(latency / 4) // the next group has begun meanwhile
+				}
+			})
+		}
+
+		<-time.After(5 * latency)
+		if took := n.dial(StandalonePort).pipeline("HINCRBY b other 1 -> :1"); took > 20*latency {
+			t.Errorf("the command took %v, want at most %v", took, 20*latency)
+		}
+	})
+}
