@@ -100,7 +100,7 @@ func (cmd *command) isCounting() bool {
 func (g *resendGuard) isLong() bool { return g.commands >= longPipeline }
 
 // hasDeadline reports whether the pipeline as a whole must end within the client's timeout.
-func (g *resendGuard) hasDeadline() bool { return g.isPerPipeline && g.hasCounts && g.isLong() }
+func (g *resendGuard) hasDeadline() bool { return g.isPerPipeline && g.hasCounts && g.commands > 1 }
 
 // admit records a command, and rejects it if its pipeline has run out of time. The last tenth of the timeout is for the
 // commands that are already running, and for the network.

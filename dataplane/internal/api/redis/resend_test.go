@@ -190,6 +190,18 @@ func TestPipelineOfCountersEndsWithinTimeoutOfGoRedis(t *testing.T) {
 	}
 }
 
+// The transaction waits for half of the timeout, and then the first commands run alone with a new one.
+func TestShortPipelineEndsWithinTimeoutOfGoRedis(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		c := n.dialAs(StandalonePort, "go-redis(,go1.27)", "9.21.0")
+		took := c.pipeline("INCR a -> :1\n INCR stuck -> -...\n INCR b -> -TRYAGAIN ...\n INCR c -> -TRYAGAIN ...")
+		if took >= 3*time.Second {
+			t.Errorf("the pipeline took %v, want less than the client's 3s", took)
+		}
+	})
+}
+
 func TestTimeForRejectionsGrowsWithRestOfPipeline(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
