@@ -78,7 +78,7 @@ func TestCloseAbandonsCommands(t *testing.T) {
 		n.dial(StandalonePort).write("GET large\r\n") // this client never reads
 		c := n.dial(StandalonePort).write(strings.Repeat("INCR slow\r\n", 4) + "SET stuck 1\r\nINCR slow\r\n")
 		began := time.Now()
-		d := n.dial(StandalonePort).write(strings.Repeat("INCR slow2\r\nSELECT 0\r\n", 4) + "SET stuck 1\r\n")
+		d := n.dial(StandalonePort).write(strings.Repeat("INCR slow2\r\nUNWATCH\r\n", 4) + "SET stuck 1\r\n")
 		n.server.Close()
 		if time.Since(began) > closeGrace+2*lingerTime {
 			t.Errorf("Close took %v", time.Since(began))

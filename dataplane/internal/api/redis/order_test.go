@@ -133,7 +133,7 @@ var sampleCommands = []string{
 	"SET @ 1", "SET @ 2 NX", "SET @ 3 XX", "SET @ long KEEPTTL", "SET @ 4 EX 50", "GET @", "STRLEN @", "INCR @",
 	"APPEND @ 0", "DEL @", "DEL @ @", "EXPIRE @ 100", "EXPIRE @ 0", "PERSIST @", "TTL @", "TYPE @", "GETDEL @",
 	"SADD @ m", "RENAME @ @", "MULTI;GET @;INCR @;EXEC", "MULTI;SET @ 1;SET @ 1;EXEC", "MSETNX @ 1 @ 1",
-	"MSET @ 1 @ 22", "MGET @ @", "DELIFEQ @ 1", "MEMORY USAGE @", "PING",
+	"MSET @ 1 @ 22", "MGET @ @", "DELIFEQ @ 1", "MEMORY USAGE @", "PING", "SELECT 0",
 	evalOf("del @"), evalOf("setnx @ 5"), evalOf("incr @"), evalOf("set @ x;incr @"),
 	"EVAL_RO return(redis.call('get',KEYS[1])) 1 @",
 }
