@@ -289,3 +289,29 @@ func TestClientsWithShorterWaitDoNotOvertakeOthersOnHotKey(t *testing.T) {
 		}
 	})
 }
+
+func TestClientsWithShorterWaitAreNotOvertakenOnHotKey(t *testing.T) {
+	t.Parallel()
+	const latency = time.Millisecond
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		ruby := n.dialAs(StandalonePort, "redis-rb", "6.1.1")
+		n.latency.Store(int64(latency))
+		var writers sync.WaitGroup
+		defer writers.Wait()
+		for range 4 {
+			<-time.After(latency / 2)
+			c := n.dial(StandalonePort)
+			writers.Go(func() {
+				for range 50 {
+					c.do("HINCRBY", "b", "other", "1")
+					<-time.After(latency / 4) // the next group has begun meanwhile
+				}
+			})
+		}
+
+		<-time.After(5 * latency)
+		if took := ruby.pipeline("HINCRBY b ruby 1 -> :1"); took > 20*latency {
+			t.Errorf("the command took %v, want at most %v", took, 20*latency)
+		}
+	})
+}
