@@ -262,3 +262,15 @@ func TestAnyPipelineTakesFewCommits(t *testing.T) {
 		})
 	}
 }
+
+func TestDelBeforeWriteNeedsNoMemoryForOldValue(t *testing.T) {
+	t.Parallel()
+	for _, write := range []string{"SET b new -> +OK", "HSET b field new -> :1"} {
+		withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
+			n.put("b", make([]byte, 2*maxShare))
+			defer n.takeAll(n.server.requests.ResponseMemory)()
+
+			n.dial(StandalonePort).pipeline("DEL b -> :1\n" + write)
+		})
+	}
+}
