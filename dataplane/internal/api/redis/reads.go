@@ -391,7 +391,7 @@ const maxRunBytes = 256 << 10
 // takes effect no earlier than the one before it. The other attempts remain unfinished, and hold no memory.
 //
 // If lanes run concurrently, a first job with a large value remains unfinished too. The pipeline then runs it as a
-// single, because it reads the values of those in the order of their replies.
+// single, which waits until the earlier replies have left room for its value: see addSingle.
 func readInOrder(attempts []*attempt, hasConcurrentLanes bool) {
 	for first := attempts[0]; !first.isDone; { // each run that fails to end it leaves a stronger hint
 		if hasConcurrentLanes && first.job.valueSize > maxRunBytes {

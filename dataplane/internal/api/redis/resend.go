@@ -46,6 +46,8 @@ const (
 	drainInterval = 100 * time.Millisecond
 	// minIdleTime is how long a read must take to show that the socket was empty.
 	minIdleTime = time.Millisecond
+	// minContinuationBytes is less than a packet or a record of TLS in the middle of a long pipeline.
+	minContinuationBytes = 512
 )
 
 var errPipelineTooLong = request.NewUnavailable(
@@ -83,6 +85,7 @@ type resendGuard struct {
 	drainedAt time.Time // when the socket was last known to be empty
 	sentAfter time.Time // the client has sent its latest input after this time
 
+	bytesAtEnd    int           // the value of bytes when all commands last had their replies
 	rejectionTime time.Duration // see reserveRejectionTime
 }
 
@@ -114,7 +117,14 @@ func (g *resendGuard) admit(cmd *command, args [][]byte) error {
 		g.bytes += len(arg) + len("$0\r\n\r\n")
 	}
 	g.hasWrites = g.hasWrites || cmd.flags&writes != 0
-	g.hasCounts = g.hasCounts || cmd.isCounting()
+	if cmd.isCounting() && !g.hasCounts {
+		g.hasCounts = true
+		if g.isLong() { // drainInput has not followed these commands, which may have been many pipelines without a pause
+			g.drainedAt = time.Now()
+			g.sentAfter = g.drainedAt
+		}
+	}
+
 	if g.hasDeadline() && cmd.usesData() && time.Since(g.sentAfter) > g.timeout*9/10-g.rejectionTime {
 		return errPipelineTooLong
 	}
@@ -151,11 +161,17 @@ func (c *conn) timeout() time.Duration {
 }
 
 // noteInput records a read of the socket that began at a time. isAtEnd means that all earlier commands were complete,
-// and had their replies. In a long pipeline that also happens by chance, but then the next read need not wait.
+// and had their replies. In a long pipeline that also happens by chance, but then the next read need not wait, and
+// many bytes have arrived since it last happened.
 func (c *conn) noteInput(began time.Time, isAtEnd bool) {
 	g := &c.resends
 	now := time.Now()
-	wasEmpty := now.Sub(began) >= minIdleTime || (isAtEnd && !g.isLong())
+	mayContinue := g.isLong() && g.bytes-g.bytesAtEnd >= minContinuationBytes
+	if isAtEnd {
+		g.bytesAtEnd = g.bytes
+	}
+
+	wasEmpty := now.Sub(began) >= minIdleTime || (isAtEnd && !mayContinue)
 	if wasEmpty && isAtEnd && !c.multi.isOpen {
 		*g = resendGuard{resender: g.resender}
 	}

@@ -202,6 +202,39 @@ func TestShortPipelineEndsWithinTimeoutOfGoRedis(t *testing.T) {
 	})
 }
 
+// A client on the same machine may send its next pipeline at once, so that the node notices no pause.
+func TestEarlierPipelinesDoNotCountTowardsTimeout(t *testing.T) {
+	t.Parallel()
+	for name, length := range map[string]int{"single commands": 1, "long pipelines": 2 * longPipeline} {
+		t.Run(name, func(t *testing.T) {
+			withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+				n.latency.Store(int64(loadLatency))
+				c := n.dialAs(StandalonePort, "go-redis(,go1.27)", "9.24.1")
+				c.pipeline(numbered("SET {b}# 1 -> +OK\n", 2*longPipeline))
+				for began := time.Now(); time.Since(began) < 5*time.Second; {
+					c.pipeline(numbered("SET {b}# 1 -> +OK\n", length))
+				}
+
+				c.pipeline("INCR c -> :1\n INCR c -> :2")
+			})
+		})
+	}
+}
+
+func TestCommandsAfterLongPipelineAreNotDelayed(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		n.latency.Store(int64(loadLatency))
+		c := n.dialAs(StandalonePort, "redis-py", "8.2.1")
+		c.pipeline(numbered("SET {b}# 1 -> +OK\n", 2*longPipeline))
+		c.run("SET b 1 -> +OK") // this could still be the end of that pipeline
+
+		if took := c.pipeline("SET b 1 -> +OK"); took != loadLatency {
+			t.Errorf("a later command took %v, want %v", took, loadLatency)
+		}
+	})
+}
+
 func TestTimeForRejectionsGrowsWithRestOfPipeline(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
