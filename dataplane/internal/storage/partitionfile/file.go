@@ -25,18 +25,22 @@ import (
 // File is a partition's open bbolt file. Many goroutines may read. The caller holds a write lock of its
 // own around Write, Rename and the methods that begin a scrub, a snapshot or a compaction.
 type File struct {
-	path     string // Rename changes the path
-	pageSize int
-	db       *bbolt.DB
-	handle   *os.File             // db's descriptor
-	mapSize  int                  // the minimum size of db's memory map
-	meta     atomic.Pointer[Meta] // the last committed meta record
-
+	// Every lookup uses these fields. They stand together, because a node has hundreds of files, which are therefore
+	// seldom in the CPU's cache.
+	kept keptReader // the read transaction that lookups share
 	// committedTx is the ID of the last committed transaction. A read transaction with a lower ID
 	// sees replaced data: see beginRead.
-	committedTx    atomic.Int64
-	corrupt        atomic.Bool // an operation has found the file corrupt
-	metaPagesValid atomic.Bool // both bbolt meta pages were valid when last read or written
+	committedTx atomic.Int64
+	corrupt     atomic.Bool // an operation has found the file corrupt
+	path        string      // Rename changes the path
+	pageSize    int
+	cache       pageCache
+
+	db             *bbolt.DB
+	handle         *os.File             // db's descriptor
+	mapSize        int                  // the minimum size of db's memory map
+	meta           atomic.Pointer[Meta] // the last committed meta record
+	metaPagesValid atomic.Bool          // both bbolt meta pages were valid when last read or written
 
 	filters   atomic.Pointer[runFilters] // Bloom filters of idempotency IDs, possibly stale: see currentFilters
 	filtersMu sync.Mutex                 // filtersMu keeps concurrent requests from building the same filters
@@ -53,9 +57,7 @@ type File struct {
 	mu        sync.Mutex                   // mu guards snapshots
 	snapshots map[*SnapshotReader]struct{} // open snapshots; nil once the file is closed
 
-	cache   pageCache
 	readers openReaders
-	kept    keptReader // the read transaction that lookups share
 
 	// gate admits one goroutine at a time to bbolt.DB.Begin, and none after a panic there.
 	gate struct {

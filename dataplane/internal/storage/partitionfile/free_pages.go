@@ -16,7 +16,7 @@ func (s *freePages) contains(id uint64) bool { return s.bits[id/8]&(1<<(id%8)) !
 // loadFreePages sets t.free. The first transaction after a commit builds the set, and the others share it.
 func (t *mappedTx) loadFreePages() {
 	if shared := t.file.free.Load(); shared != nil && shared.txID == t.committedID {
-		t.free = shared
+		t.free = *shared
 		return
 	}
 
@@ -29,7 +29,7 @@ func (t *mappedTx) loadFreePages() {
 			free.bits[id/8] |= 1 << (id % 8)
 		}
 	}
-	t.free = free
+	t.free = *free
 	t.file.free.Store(free)
 }
 

@@ -60,7 +60,7 @@ func (f *File) canReuseKept() bool {
 		return false
 	}
 	// A transaction that began just after a commit may have fallen back to the older meta page: see beginRead.
-	return int64(k.tx.bolt.ID()) >= f.committedTx.Load()
+	return int64(k.tx.committedID) >= f.committedTx.Load()
 }
 
 // viewKept runs a lookup in the kept transaction. The caller holds kept.mu.

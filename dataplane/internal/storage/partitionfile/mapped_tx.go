@@ -25,7 +25,7 @@ type mappedTx struct {
 
 	committedID int         // the ID of the commit whose state the transaction reads
 	freelistID  uint64      // page ID of that commit's freelist
-	free        *freePages  // nil until the first cursor
+	free        freePages   // empty until the first cursor
 	roots       *knownRoots // the newest known roots when the transaction began, or nil
 }
 
@@ -112,7 +112,7 @@ func (t *mappedTx) page(id uint64) page {
 
 // cursor returns a cursor of a bucket, or nil if the bucket does not exist.
 func (t *mappedTx) cursor(bucket []byte) *cursor {
-	if t.free == nil {
+	if t.free.bits == nil {
 		t.loadFreePages()
 	}
 
