@@ -305,7 +305,7 @@ func checkConnections(v *view) findings {
 }
 
 var unsupportedTexts = map[status.UnsupportedReason]string{
-	status.UnsupportedCommand:  "Holdfast lacks the command",
+	status.UnsupportedCommand:  "Holdfast lacks the command or an option",
 	status.UnsupportedDatabase: "the client has named a database that is not available",
 	status.UnsupportedDisabled: "the node's settings disable it",
 	status.UnsupportedKey:      "its script has not declared the key",

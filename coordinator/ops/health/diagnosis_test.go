@@ -492,7 +492,7 @@ var findingCases = map[string]struct {
 		}
 		s.nodeResponses["n2"].value.Unsupported = []status.UnsupportedCount{sadd}
 	}, "info unsupported-commands", []string{"for SADD from role shop and SELECT",
-		"400 rejections of SADD from role shop: Holdfast lacks the command. 1 rejection of SELECT"}},
+		"400 rejections of SADD from role shop: Holdfast lacks the command or an option. 1 rejection of SELECT"}},
 	"a large collection": {func(s *scene) {
 		s.nodeResponses["n1"].value.LargeCollections = status.LargeCollections{{Key: mapjson.Key{Text: "k"}, Partition: 1, Bytes: 600 << 10}}
 		s.nodeResponses["n2"].value.LargeCollections = status.LargeCollections{{Key: mapjson.Key{Text: "k"}, Partition: 1, Bytes: 601 << 10}}
