@@ -46,7 +46,7 @@ var faultBugs = []bug{
 	// Most failovers end within a command's timeout, so the timeout is shorter too.
 	{name: "redis-unknown-as-rejected", noticedBy: "pause node", edits: append(
 		edit("dataplane/internal/api/redis/failure.go", `"OUTCOMEUNKNOWN "`, `"TRYAGAIN "`),
-		edit("dataplane/internal/api/request/call.go", "deadline: s.Backend.Now().Add(timeout)", "deadline: s.Backend.Now().Add(timeout / 5)")...)},
+		edit("dataplane/internal/api/request/call.go", "deadline: now.Add(timeout)", "deadline: now.Add(timeout / 5)")...)},
 	{name: "redis-order-by-slot", noticedBy: "restart node", edits: edit("dataplane/internal/api/redis/pipeline.go",
 		"p.conn.port == ClusterPort || p.conn.server.limits.OrderBySlot", "true")},
 	{name: "redis-unconfirmed-read", noticedBy: "restart node", edits: edit("dataplane/internal/api/redis/reads.go",
