@@ -208,7 +208,8 @@ func (n *testNode) commitsInSequence(c testConn, commands []string) int {
 	n.latency.Store(int64(time.Millisecond))
 	n.locked(func() {
 		n.before = func(op *replica.Operation) {
-			if !request.IsRead(op) && op.Action != replica.Forget { // no client waits for a Forget
+			isLogged := !request.IsRead(op) && op.Action != replica.Inspect
+			if isLogged && op.Action != replica.Forget { // no client waits for a Forget
 				moments[n.Now()] = true
 			}
 		}
