@@ -81,6 +81,10 @@ func BenchmarkRead(b *testing.B) {
 		_, err := listKeys(f, after(key), 4)
 		return err
 	})
+	run("reverse-list", func(key []byte) error {
+		_, err := listBefore(f, after(key), 4)
+		return err
+	})
 
 	defer f.suspendKept()()
 	run("beside-flush", get)

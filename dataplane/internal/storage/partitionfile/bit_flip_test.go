@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"errors"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
@@ -67,6 +69,16 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 			}
 		}
 
+		opened.ClearCorrupt()
+		items, err := listBefore(opened, nil, len(entries)+1)
+		slices.Reverse(items)
+		isStored := func(i ScanItem, e *entry.Entry) bool {
+			return bytes.Equal(i.Key, e.Key) && bytes.Equal(i.Value, e.Value)
+		}
+		if !errors.Is(err, disk.ErrCorrupt) && (err != nil || !slices.EqualFunc(items, entries, isStored)) {
+			t.Fatalf("flip in byte %d: reverse list: %d items, %v; want all values or ErrCorrupt", at, len(items), err)
+		}
+
 		_ = opened.Close() // bbolt may report its corrupt pages
 		writeByte(t, path, at, whole[at])
 	}
@@ -109,7 +121,13 @@ func TestCorruptKeyIsNotAbsent(t *testing.T) {
 		for at := bytes.Index(whole, key); at >= 0; {
 			for bit := range 8 {
 				writeByte(t, path, at+len(key)-1-n%2, whole[at+len(key)-1-n%2]^1<<bit)
-				for _, e := range entries {
+				for i, e := range entries {
+					f.corrupt.Store(false)
+					items, err := listBefore(f.File, e.Key, 1)
+					if err == nil && i > 0 && (len(items) == 0 || !bytes.Equal(items[0].Key, entries[i-1].Key)) {
+						t.Fatalf("flip of bit %d in key %q at byte %d: got %v before %q; want the previous key or an error", bit, key, at, items, e.Key)
+					}
+
 					f.corrupt.Store(false) // as if no read had failed before
 					value, _, found, err := f.get(e.Key)
 					if err == nil && (!found || !bytes.Equal(value, e.Value)) {

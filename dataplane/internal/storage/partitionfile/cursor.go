@@ -19,7 +19,7 @@ type cursor struct {
 	isBucketList     bool    // all items must be buckets; otherwise none may be one
 	loadsOnlyHeaders bool    // the caller loads the rest of a large value
 	path             []place // from the root to the current item
-	leavesPassed     int     // how many leaves Next has passed since the last search
+	leavesPassed     int     // how many leaves the cursor has passed since the last search
 	depth            int     // the length of the path to any leaf; 0 until the cursor has entered one
 	hasSeenFirstLeaf bool    // verifyLastLeaf has nothing left to do
 	mustCountKeys    bool    // verifyOnlyLeaf applies, and has not passed yet
@@ -55,6 +55,20 @@ func (c *cursor) Seek(from []byte) (key, stored []byte) {
 func (c *cursor) Next() (key, stored []byte) {
 	c.top().index++
 	return c.moveToItem(forward)
+}
+
+// Prev moves to the previous item. From beyond the bucket's end, it moves to the last item.
+func (c *cursor) Prev() (key, stored []byte) {
+	c.top().index--
+	return c.moveToItem(backward)
+}
+
+// Last moves to the last item.
+func (c *cursor) Last() (key, stored []byte) {
+	root := c.enterRoot()
+	root.index = root.count
+	c.verifyLastLeaf()
+	return c.Prev()
 }
 
 // Get returns the value of a key, or nil. The cursor stays in the leaf to which the key belongs. Unlike findItem, Get
@@ -192,7 +206,7 @@ func (c *cursor) enter(p page) *place {
 	return at
 }
 
-// verifyLastLeaf runs when the cursor has passed the end of the bucket. No leaf follows whose depth could reveal a
+// verifyLastLeaf runs when the cursor is beyond the end of the bucket. No leaf follows whose depth could reveal a
 // skipped branch, so verifyLastLeaf enters the first one.
 func (c *cursor) verifyLastLeaf() {
 	if c.hasSeenFirstLeaf || c.depth == 1 {
@@ -228,8 +242,8 @@ func (c *cursor) moveToItem(direction int) (key, stored []byte) {
 			c.tx.now = currentPeriod()
 			c.path = c.path[:len(c.path)-1]
 			c.top().index += direction
-			if at.flags == leafPage && direction == forward {
-				c.readAhead()
+			if at.flags == leafPage {
+				c.readAhead(direction)
 			}
 		}
 	}
@@ -254,9 +268,9 @@ const (
 	maxReadaheadLeaves = 4
 )
 
-// readAhead prefetches the next leaves of a cold scan. Their number grows with the scan, so that a short scan wastes
-// no read.
-func (c *cursor) readAhead() {
+// readAhead prefetches the next leaves in the direction of a cold scan. Their number grows with the scan, so that a
+// short scan wastes no read.
+func (c *cursor) readAhead(direction int) {
 	c.leavesPassed++
 	if c.tx.waits == 0 {
 		return // all pages so far were cached
@@ -267,8 +281,11 @@ func (c *cursor) readAhead() {
 
 	parent := c.top()
 	count := min(c.leavesPassed/leavesPerReadahead, maxReadaheadLeaves)
-	last := min(parent.index+count, parent.count-1)
-	for i := parent.index + 1; i <= last; i++ {
+	for distance := 1; distance <= count; distance++ {
+		i := parent.index + distance*direction
+		if i < 0 || i >= parent.count {
+			return
+		}
 		c.tx.prefetch(func() { c.tx.page(parent.child(i)) })
 	}
 }

@@ -42,10 +42,11 @@ func TestCursorAgreesWithBolt(t *testing.T) {
 				key := []byte(randomKey())
 				moves := [][2]func() ([]byte, []byte){
 					{ours.First, bolts.First},
+					{ours.Last, bolts.Last},
 					{func() ([]byte, []byte) { return ours.Seek(key) }, func() ([]byte, []byte) { return bolts.Seek(key) }},
 				}
 				if at != nil {
-					moves = append(moves, slices.Repeat([][2]func() ([]byte, []byte){{ours.Next, bolts.Next}}, 10)...)
+					moves = append(moves, slices.Repeat([][2]func() ([]byte, []byte){{ours.Next, bolts.Next}, {ours.Prev, bolts.Prev}}, 8)...)
 				}
 
 				move := random.IntN(len(moves))

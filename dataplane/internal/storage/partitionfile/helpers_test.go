@@ -87,14 +87,27 @@ func (f *File) get(key []byte) (value []byte, version entry.Version, found bool,
 }
 
 // listKeys reads up to limit items, beginning at a key.
-func listKeys(f *File, from []byte, limit int) (items []ScanItem, err error) {
+func listKeys(f *File, from []byte, limit int) ([]ScanItem, error) {
+	return iterate(f, ForList, forward, from, limit)
+}
+
+// listBefore reads up to limit items that precede a key, in descending order.
+func listBefore(f *File, before []byte, limit int) ([]ScanItem, error) {
+	return iterate(f, ForList, backward, before, limit)
+}
+
+func iterate(f *File, reader Reader, direction int, bound []byte, limit int) (items []ScanItem, err error) {
 	var scan Iterator
-	if err := scan.Begin(f, ForList); err != nil {
+	if err := scan.Begin(f, reader); err != nil {
 		return nil, err
 	}
 	defer scan.Close()
 
-	for err = scan.Seek(from); err == nil && scan.Key() != nil && len(items) < limit; err = scan.Next() {
+	seek, step := scan.Seek, scan.Next
+	if direction == backward {
+		seek, step = scan.SeekBefore, scan.Prev
+	}
+	for err = seek(bound); err == nil && scan.Key() != nil && len(items) < limit; err = step() {
 		item, err := scan.Item(math.MaxInt)
 		if err != nil {
 			return nil, err

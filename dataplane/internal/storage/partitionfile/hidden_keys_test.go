@@ -30,11 +30,28 @@ func (c contents) apply(entries []*entry.Entry) {
 	}
 }
 
-// check reads each key, and a short list that begins at it. It returns the first wrong result, and the first error.
+// check reads each key, the short lists in both directions from it, and the end of the file. It returns the first wrong
+// result, and the first error.
 func (c contents) check(f *File) (wrong, failure error) {
 	keys := slices.Sorted(maps.Keys(c))
 	present := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return c[key].Kind == entry.Delete })
 
+	isWanted := func(i ScanItem, key string) bool { return string(i.Key) == key && i.Version == c[key].Version() }
+	checkBefore := func(bound []byte, preceding []string) error {
+		f.ClearCorrupt()
+		want := slices.Clone(preceding[max(0, len(preceding)-2):])
+		slices.Reverse(want)
+		items, err := listBefore(f, bound, 2)
+		if err == nil && !slices.EqualFunc(items, want, isWanted) {
+			return fmt.Errorf("list before %.12q: got %d items that are not the newest of %.12q", bound, len(items), want)
+		}
+		failure = cmp.Or(failure, err)
+		return nil
+	}
+
+	if wrong := checkBefore(nil, present); wrong != nil {
+		return wrong, nil
+	}
 	for _, key := range keys {
 		f.ClearCorrupt() // each read may be the first one
 		e := c[key]
@@ -49,11 +66,14 @@ func (c contents) check(f *File) (wrong, failure error) {
 		next, _ := slices.BinarySearch(present, key)
 		want := present[next:min(next+2, len(present))]
 		items, err := listKeys(f, e.Key, 2)
-		isWanted := func(i ScanItem, key string) bool { return string(i.Key) == key && i.Version == c[key].Version() }
 		if err == nil && !slices.EqualFunc(items, want, isWanted) {
 			return fmt.Errorf("list from %.12q: got %d items that are not the newest of %.12q", key, len(items), want), nil
 		}
 		failure = cmp.Or(failure, err)
+
+		if wrong := checkBefore(e.Key, present[:next]); wrong != nil {
+			return wrong, nil
+		}
 	}
 	return nil, failure
 }

@@ -8,16 +8,15 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// Iterator reads the values of a file in key order, in one read transaction. The zero value is an
+// Iterator reads the values of a file in either order of their keys, in one read transaction. The zero value is an
 // iterator without keys. An Iterator is not safe for concurrent use.
 type Iterator struct {
-	file        *File
-	tx          *mappedTx // nil without a file, and after Close
-	cursor      *cursor
-	key         []byte // a copy, because a read of the memory map may fail
-	buffer      []byte // the reused memory of key
-	stored      []byte // the stored value of key, in the memory map
-	hasPrevious bool   // buffer holds a key that the next one must follow
+	file   *File
+	tx     *mappedTx // nil without a file, and after Close
+	cursor *cursor
+	key    []byte // a copy, because a read of the memory map may fail
+	buffer []byte // the reused memory of key
+	stored []byte // the stored value of key, in the memory map
 
 	// These fields are decoded from the header of stored.
 	version  entry.Version
@@ -64,25 +63,45 @@ func (it *Iterator) Close() {
 // IsOpen reports whether the iterator has begun, and is not closed yet.
 func (it *Iterator) IsOpen() bool { return it.tx != nil }
 
-// Key returns the current key, or nil at the end. The key is valid until the next Seek or Next.
+// Key returns the current key, or nil beyond either end. The key is valid until the iterator moves.
 func (it *Iterator) Key() []byte { return it.key }
+
+// Version returns the version of the current key.
+func (it *Iterator) Version() entry.Version { return it.version }
 
 // Seek moves to the first key that is not less than the given one.
 func (it *Iterator) Seek(key []byte) error {
-	it.hasPrevious = false
-	return it.move(func() (k, stored []byte) {
+	it.key = nil
+	return it.move(forward, func() (k, stored []byte) {
 		it.cursor.search(key)
 		must(verifyLeft(it.cursor, dataKind, key))
 		return it.cursor.moveToItem(forward)
 	})
 }
 
+// SeekBefore moves to the last key that is less than the given one. With nil, it moves to the last key of the file.
+func (it *Iterator) SeekBefore(key []byte) error {
+	if key == nil {
+		it.key = nil
+		return it.move(backward, it.cursor.Last)
+	}
+
+	// A corrupt key on either side could mislead the search, and Seek verifies both.
+	if err := it.Seek(key); err != nil {
+		return err
+	}
+	return it.Prev()
+}
+
 // Next moves to the next key.
-func (it *Iterator) Next() error { return it.move(it.cursor.Next) }
+func (it *Iterator) Next() error { return it.move(forward, it.cursor.Next) }
+
+// Prev moves to the previous key.
+func (it *Iterator) Prev() error { return it.move(backward, it.cursor.Prev) }
 
 // move runs a movement of the cursor, and makes the item that it finds the current one. It verifies the key even if
 // the caller skips the item, because a corrupt key could end a scan early.
-func (it *Iterator) move(to func() (key, stored []byte)) error {
+func (it *Iterator) move(direction int, to func() (key, stored []byte)) error {
 	if it.tx == nil {
 		return nil // a zero or closed iterator has nothing to read
 	}
@@ -93,8 +112,8 @@ func (it *Iterator) move(to func() (key, stored []byte)) error {
 			it.key = nil
 			return nil
 		}
-		if it.hasPrevious && bytes.Compare(k, it.buffer) <= 0 {
-			return fmt.Errorf("%w: keys out of order: %q after %q", disk.ErrCorrupt, k, it.buffer)
+		if it.key != nil && bytes.Compare(k, it.key) != direction {
+			return fmt.Errorf("%w: keys out of order: %q beside %q", disk.ErrCorrupt, k, it.key)
 		}
 
 		if it.version, it.headSize, err = decodeValueHeader(k, stored); err != nil {
@@ -104,7 +123,6 @@ func (it *Iterator) move(to func() (key, stored []byte)) error {
 		it.buffer = append(it.buffer[:0], k...)
 		it.key = it.buffer
 		it.stored = stored
-		it.hasPrevious = true
 		return nil
 	})
 }

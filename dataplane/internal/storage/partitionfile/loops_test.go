@@ -91,19 +91,11 @@ func useInEveryWay(t *testing.T, path string, content []byte) error {
 	return errors.Join(errs...)
 }
 
+// scanAll reads all values in both directions.
 func scanAll(f *File, reader Reader) error {
-	var scan Iterator
-	if err := scan.Begin(f, reader); err != nil {
-		return err
-	}
-	defer scan.Close()
-	err := scan.Seek(nil)
-	for err == nil && scan.Key() != nil {
-		if _, err = scan.Item(math.MaxInt); err == nil {
-			err = scan.Next()
-		}
-	}
-	return err
+	_, errForward := iterate(f, reader, forward, nil, math.MaxInt)
+	_, errBackward := iterate(f, reader, backward, nil, math.MaxInt)
+	return errors.Join(errForward, errBackward)
 }
 
 func readSnapshot(f *File) error {

@@ -3,6 +3,7 @@ package partitionfile
 import (
 	"errors"
 	"fmt"
+	"math"
 	"math/bits"
 	"slices"
 	"testing"
@@ -61,6 +62,10 @@ var coldReads = map[string]func(*File, Reader) error{
 	"medium value": func(f *File, r Reader) error { return getAll(f, r, 6002, 6009) },
 	"large value":  func(f *File, r Reader) error { return getAll(f, r, 6012, 6020) },
 	"list":         scanAll,
+	"reverse list": func(f *File, r Reader) error {
+		_, err := iterate(f, r, backward, nil, math.MaxInt)
+		return err
+	},
 	"version of a large value": func(f *File, r Reader) error {
 		_, _, err := f.Lookup(r, keyOf(6016))
 		return err
@@ -119,6 +124,23 @@ func TestColdReadsTakeNoPageFault(t *testing.T) {
 		if faults := majorFaults(t) - before; faults > 0 {
 			t.Errorf("%s: %d page faults", name, faults)
 		}
+	}
+}
+
+func TestColdScanReadsAhead(t *testing.T) {
+	t.Parallel()
+	const start, scanned = 300, 80
+	f := newTestFileIn(t, faultfiles.DiskDir(t), puts(1, 2*start, pageSize/5)...) // a leaf has at most four keys
+
+	for _, direction := range []int{forward, backward} {
+		f.evict()
+		if _, err := iterate(f.File, ForList, direction, keyOf(start), scanned); err != nil {
+			t.Fatal(err)
+		}
+		unread := start + direction*(scanned+7)
+		waittest.Eventually(t, fmt.Sprintf("key %d in the page cache", unread), func() bool {
+			return getAll(f.File, CacheOnly, unread) == nil
+		})
 	}
 }
 
