@@ -21,8 +21,9 @@ type profile struct {
 	wrongClocks float64       // share of the nodes' starts with a wrong wall clock
 	clockError  time.Duration // how far such a clock is ahead
 	upgrades    bool          // the cluster mixes old and new binaries
-	// fromPreviousRelease means that the upgrade leads to the latest cluster version, rather than to the trial one.
-	fromPreviousRelease bool
+	// olderRelease is the cluster version from which the upgrade leads to the latest one. If it is zero, the upgrade
+	// leads from the latest cluster version to the trial one.
+	olderRelease partition.ClusterVersion
 	networkProfile
 	processProfile
 	replicationProfile
@@ -122,7 +123,9 @@ func drawProfile(s *scheduler) (p profile, settings partition.Settings, timings 
 		p.faultWeights[kindCoordinatorsRestored] = max(1, p.faultWeights[kindCoordinatorsRestored])
 	}
 	p.upgrades = s.chance(0.3)
-	p.fromPreviousRelease = p.upgrades && s.chance(0.5)
+	if p.upgrades {
+		p.olderRelease = drawOlderRelease(s)
+	}
 	p.faultWeights[kindUpgrade] = s.oneOf(10, 30) // an upgrade takes many steps
 	p.dropImpossibleFaults()
 

@@ -41,7 +41,7 @@ func recordMessage[K any](c *codec, family string, kind K, body []byte) []byte {
 // than the latest.
 func (w *world) finishRecording() *Recording {
 	r := w.codec.recording
-	if r == nil || w.profile.fromPreviousRelease || w.commandChecker.highestClusterVersion != partition.LatestClusterVersion {
+	if r == nil || w.profile.olderRelease != 0 || w.commandChecker.highestClusterVersion != partition.LatestClusterVersion {
 		return nil
 	}
 

@@ -93,7 +93,7 @@ var scenarios = []scenario{
 	{"a driver dies between Decide and Finish", transactional(only(kindCrash, kindPowerLoss)), commitRecordsOverdue},
 	{"a paused driver commits after recovery has aborted its try", transactional(only(kindLongPause, kindMovePrimary)), responsesAborted},
 	{"a driver resolves its Decide, which is still on its way", transactional(only(kindReset, kindDelayStorm, kindMovePrimary)), resolvesAborted},
-	{"a driver resolves its Decide, which is about to commit", transactional(only(kindSlowDisk, kindCrash, kindMovePrimary)), resolvesCommitted},
+	{"a driver resolves its Decide, which is about to commit", transactional(only(kindSlowDisk, kindReset)), resolvesCommitted},
 	{"values are renewed on a full disk", func(w *world) {
 		only(kindBackpressure)(w)
 		w.profile.ttls = 1

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -14,16 +15,28 @@ import (
 // process of the old build announces that it supports only its cluster version, and rejects data of a higher one.
 func init() { partition.EnableTrialClusterVersion() }
 
+// drawOlderRelease returns profile.olderRelease. The oldest cluster version takes part because its gates are never
+// deleted: a cluster may still have it, and then goes directly to the latest one.
+func drawOlderRelease(s *scheduler) partition.ClusterVersion {
+	switch x := s.random.Float64(); {
+	case x < 0.25:
+		return partition.OldestSupportedClusterVersion
+	case x < 0.5:
+		return partition.LatestClusterVersion - 1
+	default:
+		return 0
+	}
+}
+
 // oldBinary returns the highest cluster version of the schedule's old binary, at which its cluster begins.
 func (p *profile) oldBinary() partition.ClusterVersion {
-	if p.fromPreviousRelease {
-		return partition.OldestSupportedClusterVersion
-	}
-	return partition.LatestClusterVersion
+	return cmp.Or(p.olderRelease, partition.LatestClusterVersion)
 }
 
 // newBinary returns the highest cluster version of the schedule's new binary.
-func (p *profile) newBinary() partition.ClusterVersion { return p.oldBinary() + 1 }
+func (p *profile) newBinary() partition.ClusterVersion {
+	return max(p.oldBinary()+1, partition.LatestClusterVersion)
+}
 
 const (
 	startsUpgradedChance  = 0.8 // a machine runs the new binary from the start
