@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"iter"
 	"net/http"
 	"slices"
@@ -38,48 +39,104 @@ func (i Item) aged(arrivedAt time.Time) Item {
 }
 
 // WithValues adds the values to a list or a watch.
-func WithValues() Option { return Option{"WithValues", fieldValues, "true"} }
+func WithValues() Option { return newOption("WithValues", fieldValues, "true") }
 
 // Delimiter groups the keys that contain text somewhere after the list's prefix, like files in a directory. The list
 // then contains one item per group, whose Key is the group's common prefix.
-func Delimiter(text string) Option { return Option{"Delimiter", fieldDelimiter, text} }
+func Delimiter(text string) Option { return newOption("Delimiter", fieldDelimiter, text) }
 
-// After starts a list after a key, or after a common prefix.
-func After(key string) Option { return Option{"After", fieldAfter, key} }
+// After limits a list to the keys after a key, or after a common prefix.
+func After(key string) Option { return newOption("After", fieldAfter, key) }
 
-// PageSize sets how many items the client asks for at a time: 1 to 10,000. The default is 1,000.
-func PageSize(items int) Option { return Option{"PageSize", fieldLimit, strconv.Itoa(items)} }
+// Before limits a list to the keys before a key. Like After, it has no effect with "". It requires cluster version 6.
+func Before(key string) Option { return newOption("Before", fieldBefore, key) }
 
-// List returns the keys with a prefix in byte order; the prefix "" selects all keys. It fetches them one page
-// at a time. Within a page, the keys of each partition form a consistent snapshot, but the list as a whole
-// does not. The list ends after an error. To resume it, pass the last key to After. List takes the options
-// WithValues, Delimiter, After, PageSize and Stale.
+// Reverse lists the keys in descending order. After and Before keep their meaning, so the list starts at Before and
+// ends at After. It requires cluster version 6.
+func Reverse() Option { return newOption("Reverse", fieldReverse, "true") }
+
+// maxPageSize is the most items that a server returns at a time.
+const maxPageSize = 10_000
+
+// PageSize sets how many items the client asks for at a time: 1 to 10,000. The default is 10,000 for List, so that
+// most lists are one snapshot, and 1,000 for DeletePrefix. If you stop after a few keys, set it to that number,
+// because the cluster otherwise reads and sends a whole page.
+func PageSize(items int) Option { return newOption("PageSize", fieldLimit, strconv.Itoa(items)) }
+
+// PerKey makes a List give up its snapshot. Each key is still current, but a page may show a part of a transaction.
+// In return, the list never pauses a writer, and never waits for a transaction. Use it to walk over unrelated keys.
+func PerKey() Option { return newOption("PerKey", fieldConsistency, perKey) }
+
+const perKey = "per_key"
+
+// ReportSnapshot makes List store whether its whole result shows one point in time, which it does if the result fits
+// into one page. The answer is always false with PerKey or Stale, after an error, and below cluster version 6. List
+// stores it before the first item, so the loop can check it before it acts on any key.
+func ReportSnapshot(isSnapshot *bool) Option {
+	return Option{name: "ReportSnapshot", field: fieldSnapshot, isSnapshot: isSnapshot}
+}
+
+// List returns the keys with a prefix in byte order; the prefix "" selects all keys. It fetches them one page at a
+// time, of up to 10,000 keys or about 4 MiB. From cluster version 6 on, each page is a snapshot, which shows every
+// transaction completely or not at all. Several pages are not one snapshot: see ReportSnapshot.
+//
+// The list ends after an error. To resume it, pass the last key to After, or with Reverse to Before. List takes the
+// options WithValues, Delimiter, After, Before, Reverse, PageSize, PerKey, Stale and ReportSnapshot.
 func (c *Client) List(ctx context.Context, prefix string, options ...Option) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		op := newListOperation("list", http.MethodGet, prefix)
+		op.query.Set("limit", strconv.Itoa(maxPageSize))
 		op.setOptions("List", options)
-		for {
-			page, _, err := doJSON[listPage](ctx, c, op)
+		if op.query.Get("before") == "" {
+			op.query.Del("before")
+		}
+		isReverse := op.query.Has("reverse")
+		report, _ := findOption(options, fieldSnapshot)
+
+		for isFirst := true; ; isFirst = false {
+			page, err := c.readPage(ctx, op)
+			if report.isSnapshot != nil {
+				*report.isSnapshot = err == nil && isFirst && page.Snapshot && page.nextKey() == ""
+			}
 			if err != nil {
 				yield(Item{}, err)
 				return
 			}
 
 			arrivedAt := time.Now()
-			for _, item := range page.merged() {
+			for _, item := range page.merged(isReverse) {
 				// TTLs keep running while the application processes the earlier items.
 				if !yield(item.aged(arrivedAt), nil) {
 					return
 				}
 			}
 
-			next := page.nextKey()
-			if next == "" {
+			switch next := page.nextKey(); {
+			case next == "":
 				return
+			case isReverse:
+				op.query.Set("before", next)
+			default:
+				op.query.Set("after", next)
 			}
-			op.query.Set("after", next)
 		}
 	}
+}
+
+// codeBadParameter means that a server does not know a query parameter, or its value.
+const codeBadParameter = "bad-parameter"
+
+// readPage returns the next page of a list.
+//
+// Nodes up to 0.8.0 reject per_key, and restores, standbys and commands must work with them during an upgrade. The
+// default means the same while such a node is in the cluster, so the rest of the list does without the parameter.
+func (c *Client) readPage(ctx context.Context, op *operation) (*listPage, error) {
+	page, _, err := doJSON[listPage](ctx, c, op)
+	if e, ok := errors.AsType[*Error](err); ok && e.Code == codeBadParameter && op.query.Get("consistency") == perKey {
+		op.query.Del("consistency")
+		page, _, err = doJSON[listPage](ctx, c, op)
+	}
+	return page, err
 }
 
 // DeletePrefix deletes all keys with a non-empty prefix, and returns how many there were. The deletion is not
@@ -165,6 +222,7 @@ type listPage struct {
 	CommonPrefixesBase64 [][]byte   `json:"common_prefixes_base64"`
 	Next                 string     `json:"next"`
 	NextBase64           []byte     `json:"next_base64"`
+	Snapshot             bool       `json:"snapshot"`
 	Deleted              int        `json:"deleted"` // set in place of Items for DeletePrefix
 }
 
@@ -174,13 +232,13 @@ func (p *listPage) reserveItems(body []byte) {
 	p.Items = make([]listItem, 0, bytes.Count(body, []byte(`{"key`)))
 }
 
-// nextKey returns the key after which the next page begins, or "" if this is the last page.
+// nextKey returns the exclusive bound at which the next page begins, or "" if this is the last page.
 func (p *listPage) nextKey() string {
 	return string(mapjson.Key{Text: p.Next, Base64: p.NextBase64}.Bytes())
 }
 
-// merged returns the items and common prefixes of the page in the order of their keys.
-func (p *listPage) merged() []Item {
+// merged returns the items and common prefixes of the page in the order of the list.
+func (p *listPage) merged(isReverse bool) []Item {
 	out := make([]Item, 0, len(p.Items)+len(p.CommonPrefixes)+len(p.CommonPrefixesBase64))
 	for _, prefix := range p.CommonPrefixes {
 		out = append(out, Item{Key: prefix, IsPrefix: true})
@@ -195,6 +253,9 @@ func (p *listPage) merged() []Item {
 	hasPrefixes := len(out) > len(p.Items)
 	if hasPrefixes { // the items alone are in order already
 		slices.SortFunc(out, func(a, b Item) int { return strings.Compare(a.Key, b.Key) })
+		if isReverse {
+			slices.Reverse(out)
+		}
 	}
 	return out
 }

@@ -82,7 +82,7 @@ func (op *operation) setOptions(call string, options []Option) {
 	for _, o := range options {
 		if o.field.isHeader() {
 			op.header.Set(string(o.field), o.value)
-		} else {
+		} else if o.field != fieldSnapshot {
 			op.query.Set(string(o.field), o.value)
 		}
 	}
