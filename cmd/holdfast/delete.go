@@ -87,7 +87,7 @@ func (c *deleteCommand) deletePrefix(ctx context.Context, t *terminal, kv *clien
 // previewKeys prints the number of keys with a prefix, followed by the first few.
 func previewKeys(ctx context.Context, t *terminal, kv *client.Client, prefix string) (count int, err error) {
 	var first []string
-	for item, err := range kv.List(ctx, prefix) {
+	for item, err := range kv.List(ctx, prefix, client.PerKey()) {
 		if err != nil {
 			return 0, dataError(err)
 		}

@@ -75,7 +75,7 @@ func (c *watchCommand) Run(ctx context.Context, t *terminal, configured *client.
 
 // listsAnyKey reports whether a list of the prefix succeeds, and is not empty.
 func listsAnyKey(ctx context.Context, kv *client.Client, prefix string) bool {
-	for _, err := range kv.List(ctx, prefix, client.PageSize(1)) {
+	for _, err := range kv.List(ctx, prefix, client.PerKey(), client.PageSize(1)) {
 		return err == nil
 	}
 	return false

@@ -20,7 +20,7 @@ func FirstKey(ctx context.Context, c *client.Client, n database.Number) (name st
 // firstKeyAfter returns the first key that has not expired, without its prefix.
 func firstKeyAfter(ctx context.Context, c *client.Client, prefix, after string) (string, error) {
 	const pageSize = 100
-	for item, err := range c.List(ctx, prefix, client.After(after), client.PageSize(pageSize)) {
+	for item, err := range c.List(ctx, prefix, client.PerKey(), client.After(after), client.PageSize(pageSize)) {
 		if err != nil {
 			return "", err
 		}

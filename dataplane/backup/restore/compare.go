@@ -95,7 +95,7 @@ func (f *fullRestore) compareOrRewrite(
 func (f *fullRestore) checkNoExtraKeys(ctx context.Context, want keyCounts) error {
 	var got keyCounts
 	reportedAt := time.Now()
-	for item, err := range f.restorer.List(ctx, "", client.PageSize(10_000)) {
+	for item, err := range f.restorer.List(ctx, "", client.PerKey()) {
 		if err != nil {
 			return err
 		}

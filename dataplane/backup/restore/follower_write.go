@@ -98,7 +98,7 @@ func (f *follower) deleteAll(ctx context.Context, b batcher) error {
 	if err := awaitEarlierWrites(ctx, b, hashTags(len(f.cluster.Partitions))); err != nil {
 		return err
 	}
-	for item, err := range b.client.List(ctx, "", client.PageSize(batchOperations)) {
+	for item, err := range b.client.List(ctx, "", client.PerKey(), client.PageSize(batchOperations)) {
 		if err != nil {
 			return err
 		}

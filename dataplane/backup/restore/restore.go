@@ -63,7 +63,7 @@ func (r *Restore) checkClusterVersion(target partition.ClusterVersion) error {
 
 // firstKey returns the first key with a prefix, or "".
 func firstKey(ctx context.Context, c *client.Client, prefix string) (string, error) {
-	for item, err := range c.List(ctx, prefix, client.PageSize(1)) {
+	for item, err := range c.List(ctx, prefix, client.PerKey(), client.PageSize(1)) {
 		return item.Key, err
 	}
 	return "", nil
