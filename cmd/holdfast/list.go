@@ -14,13 +14,16 @@ type listCommand struct {
 	serverFlags
 	Prefix    string `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"List only keys with this prefix."`
 	Delimiter string `env:"-" empty:"" placeholder:"TEXT" computed:"none" limit:"64 bytes" help:"Collapse keys that are identical up to this delimiter into one line. With /, this lists keys like a directory."`
-	After     string `env:"-" empty:"" placeholder:"KEY" computed:"the first key" help:"Start after this key."`
+	After     string `env:"-" empty:"" placeholder:"KEY" computed:"the first key" help:"List only keys after this one."`
+	Before    string `env:"-" empty:"" placeholder:"KEY" computed:"the last key" help:"List only keys before this one."`
+	Reverse   bool   `env:"-" help:"List in descending order."`
 	Limit     int    `env:"-" placeholder:"N" default:"0" help:"Maximum number of lines, or 0 for no limit."`
 	Values    bool   `env:"-" help:"Print the values too, after a tab. A value with control characters is quoted."`
+	PerKey    bool   `env:"-" help:"Read each key on its own instead of a snapshot of each page. The list never pauses a writer, but may contain a part of a transaction."`
 }
 
-// maxListPageSize limits the keys per request when --limit is large.
-const maxListPageSize = 1000
+// maxListPageSize is the largest page that a server accepts.
+const maxListPageSize = 10_000
 
 // listedItem is the JSON output for a key, which is printed as one line.
 type listedItem struct {
@@ -67,7 +70,13 @@ func (c *listCommand) Run(ctx context.Context, t *terminal, kv *client.Client) e
 }
 
 func (c *listCommand) print(ctx context.Context, kv *client.Client, out *bufio.Writer) error {
-	options := []client.Option{client.After(c.After)}
+	options := []client.Option{client.After(c.After), client.Before(c.Before)}
+	if c.Reverse {
+		options = append(options, client.Reverse())
+	}
+	if c.PerKey {
+		options = append(options, client.PerKey())
+	}
 	if c.Delimiter != "" {
 		options = append(options, client.Delimiter(c.Delimiter))
 	}
@@ -92,7 +101,7 @@ func (c *listCommand) print(ctx context.Context, kv *client.Client, out *bufio.W
 		}
 	}
 
-	if printed == 0 && c.After == "" {
+	if printed == 0 && c.After == "" && c.Before == "" {
 		return unmatchedPrefixError(c.Prefix)
 	}
 	return nil
