@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
 	"os"
 	"slices"
@@ -22,8 +23,8 @@ import (
 
 type exportCommand struct {
 	serverFlags
-	Prefix   string `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"Export only keys with this prefix."`
-	Snapshot *bool  `env:"-" computed:"true without --prefix" help:"Export a consistent point in time, unsorted, by way of a temporary copy of all keys in TMPDIR. Requires the backup capability. With --snapshot=false, the export is a sorted list, which may contain a part of a transaction."`
+	Prefix   string `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"Export only keys with this prefix. Without --snapshot, the export is a sorted list, which is a snapshot up to 10,000 keys or 4 MiB, and otherwise prints a warning."`
+	Snapshot *bool  `env:"-" computed:"true without --prefix" help:"Export a consistent point in time, unsorted, by way of a temporary copy of all keys in TMPDIR. Requires the backup capability. With --snapshot=false, the export is a sorted list, which never pauses a writer but may contain a part of a transaction."`
 	Partial  bool   `env:"-" help:"Like --snapshot, but skip unavailable partitions and list them. The exit code is 6 if there are any."`
 }
 
@@ -45,13 +46,13 @@ func (c *exportCommand) export(
 	case c.Partial && c.forbidsSnapshot():
 		return usageErrorf("--partial requires a snapshot; leave out --snapshot=false")
 	case c.forbidsSnapshot():
-		return c.exportList(ctx, kv, cluster, w)
+		return c.exportList(ctx, t, kv, cluster, w)
 	case c.Snapshot != nil || c.Partial || c.Prefix == "":
 		return c.exportSnapshot(ctx, t, cluster, w)
 	}
 
 	// Falling back is possible only before the first key, because the snapshot would repeat what was printed.
-	err := c.exportList(ctx, kv, cluster, w)
+	err := c.exportList(ctx, t, kv, cluster, w)
 	if w.keys > 0 || !snapshotMaySucceed(ctx, kv, err) {
 		return err
 	}
@@ -62,12 +63,16 @@ func (c *exportCommand) export(
 
 func (c *exportCommand) forbidsSnapshot() bool { return c.Snapshot != nil && !*c.Snapshot }
 
-// exportList prints the keys of a list. A key that changes meanwhile may appear with its old or its new value.
+// exportList prints the keys of a list, and warns if they are not the snapshot that the caller may have hoped for.
+//
+// A stream would keep its snapshot beyond one page. But its lines wait in buffers while the output is slow, and
+// because their TTLs are relative, the keys would gain that time.
 func (c *exportCommand) exportList(
-	ctx context.Context, kv *client.Client, cluster *admin.Client, w *exportWriter,
+	ctx context.Context, t *terminal, kv *client.Client, cluster *admin.Client, w *exportWriter,
 ) error {
+	var isSnapshot bool
 	clock := newClusterClock(ctx, kv, cluster)
-	for item, err := range kv.List(ctx, c.Prefix, client.WithValues()) {
+	for item, err := range c.list(ctx, kv, &isSnapshot) {
 		if err != nil {
 			return w.abort(err)
 		}
@@ -82,7 +87,39 @@ func (c *exportCommand) exportList(
 			return w.abort(err)
 		}
 	}
-	return c.finish(w)
+
+	if err := c.finish(w); err != nil {
+		return err
+	}
+	if !isSnapshot && !c.forbidsSnapshot() {
+		fmt.Fprintln(t.err, noSnapshotWarning)
+	}
+	return nil
+}
+
+// noSnapshotWarning goes to standard error, because the import of 0.8.0 rejects a last line with another field.
+const noSnapshotWarning = "Warning: the export is not a snapshot, and may contain a part of a transaction. " +
+	"A list is one only up to 10,000 keys or 4 MiB, and from cluster version 6 on. " +
+	"Add --snapshot to export one point in time, or --snapshot=false to accept a list."
+
+// list returns the keys as a snapshot if they fit into one page. Otherwise it starts over and reads each key on its
+// own, because a snapshot of each page would pause writers without making the export consistent.
+func (c *exportCommand) list(ctx context.Context, kv *client.Client, isSnapshot *bool) iter.Seq2[client.Item, error] {
+	return func(yield func(client.Item, error) bool) {
+		if !c.forbidsSnapshot() {
+			for item, err := range kv.List(ctx, c.Prefix, client.WithValues(), client.ReportSnapshot(isSnapshot)) {
+				if err == nil && !*isSnapshot {
+					break
+				}
+				if !yield(item, err) || err != nil {
+					return
+				}
+			}
+		}
+		if !*isSnapshot {
+			kv.List(ctx, c.Prefix, client.WithValues(), client.PerKey())(yield)
+		}
+	}
 }
 
 // finish ends a complete export, unless its prefix was a mistake.

@@ -22,6 +22,9 @@ type exportTrailer struct {
 	End   bool   `json:"end,omitzero"`
 	Error string `json:"error,omitzero"`
 
+	// Snapshot ends a streamed list, which is valid input too. An export never has it.
+	Snapshot bool `json:"snapshot,omitzero"`
+
 	// Only the output of import --json has the counts.
 	Imported *int `json:"imported_keys,omitzero"`
 	Expired  *int `json:"expired_keys,omitzero"`

@@ -50,3 +50,44 @@ func TestFailedSnapshotNamesTheList(t *testing.T) {
 		}
 	})
 }
+
+func TestExportOfPrefixIsOneSnapshotOrWarns(t *testing.T) {
+	t.Parallel()
+	const (
+		snapshot = "limit=10000&prefix=k&values=true"
+		perKey   = "consistency=per_key&" + snapshot
+		first    = `{"key":"k1","value":"1"}`
+		second   = `{"key":"k2","value":"2"}`
+		both     = `{"items":[` + first + "," + second + "]"
+	)
+	for name, test := range map[string]struct {
+		flags []string
+		pages map[string]string
+		warns bool
+	}{
+		"one page": {pages: map[string]string{snapshot: both + `,"snapshot":true}`}},
+		"two pages": {warns: true, pages: map[string]string{
+			snapshot:             `{"items":[{"key":"k0","value":"deleted meanwhile"}],"next":"k0","snapshot":true}`,
+			perKey:               `{"items":[` + first + `],"next":"k1"}`,
+			"after=k1&" + perKey: `{"items":[` + second + `]}`,
+		}},
+		"cluster version 5":  {warns: true, pages: map[string]string{snapshot: both + "}", perKey: both + "}"}},
+		"no snapshot wanted": {flags: []string{"--snapshot=false"}, pages: map[string]string{perKey: both + "}"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				args := append([]string{"export", "--prefix", "k", "--server", serveLists(t, test.pages)}, test.flags...)
+				code, out, errOut := execute(t, "", args...)
+
+				const want = `{"key":"k1","size":0,"value":"1"}` + "\n" + `{"key":"k2","size":0,"value":"2"}` + "\n" +
+					`{"end":true}` + "\n"
+				if code != exitOK || out != want {
+					t.Errorf("got exit code %d and %q, want %q", code, out, want)
+				}
+				if warns := strings.Contains(errOut, "not a snapshot"); warns != test.warns {
+					t.Errorf("got the messages %q, want a warning: %t", errOut, test.warns)
+				}
+			})
+		})
+	}
+}

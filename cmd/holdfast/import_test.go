@@ -297,6 +297,7 @@ func TestImportReadsAllOfItsInput(t *testing.T) {
 		{[]string{exportEnd, exportEnd, a, exportEnd, "", " "}, 1, exitOK},
 		{[]string{a, `{"end": true}`, b, " {\t\"\\u0065nd\" : true }\r"}, 2, exitOK},
 		{[]string{a, `{"key":"b","value":"","expires_at":"0001-01-01T00:00:00Z"}`, exportEnd}, 1, exitOK},
+		{[]string{a, `{"end":true,"snapshot":true}`}, 1, exitOK}, // a streamed list
 		{[]string{a, exportEnd, b}, 2, exitFailure},
 		{[]string{a, exportFailed, b, exportEnd}, 2, exitFailure},
 		{[]string{exportFailed, b, exportEnd}, 1, exitFailure},
