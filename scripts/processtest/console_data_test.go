@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -414,6 +415,30 @@ func TestConsoleFollowsKeys(t *testing.T) {
 	})
 	if got := d.want("jobs/100", "done").ETag; got != etag {
 		t.Errorf("the retried save has changed the ETag from %s to %s", etag, got)
+	}
+}
+
+// Browsing asks for no snapshot, which could pause writers. It also works if a node of 0.8.0 rejects that request.
+func TestConsoleListsEachKeyOnItsOwn(t *testing.T) {
+	t.Parallel()
+	d := newDataViewTest(t)
+	d.put("jobs/first", "queued")
+
+	var rejected atomic.Int32
+	proxy := proxyOf(t, d.cluster.Coordinators[0])
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Get("consistency") == "per_key" {
+			rejected.Add(1)
+			r.URL.RawQuery = "consistency=unknown"
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	t.Cleanup(s.Close)
+
+	p := d.open(s.URL, "#/data?prefix=jobs/")
+	p.waitForText(".keys", "first")
+	if rejected.Load() == 0 {
+		t.Error("got no list with consistency=per_key, want one")
 	}
 }
 

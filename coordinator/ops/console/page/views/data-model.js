@@ -169,7 +169,11 @@ const MAX_LISTS = 8;
 // replicas have, and sets isStale.
 export async function listPage(prefix, after, signal) {
   try {
-    return await collectPage(prefix, after, { timeout: '3s' }, signal);
+    // A snapshot could pause writers. Nodes up to 0.8.0 reject per_key, but their lists take no snapshot anyway.
+    return await collectPage(prefix, after, { consistency: 'per_key', timeout: '3s' }, signal).catch((error) => {
+      if (error.code !== 'bad-parameter') throw error;
+      return collectPage(prefix, after, { timeout: '3s' }, signal);
+    });
   } catch (error) {
     if (error.status !== 503) throw error;
     return { ...(await collectPage(prefix, after, { consistency: 'stale' }, signal)), isStale: true };
