@@ -10,15 +10,22 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-// serveLists runs a node that responds to each query with its page, and fails the test for any other request.
+const unavailablePage = `{"status":503,"code":"unavailable"}`
+
+// serveLists runs a node that responds to each query with its page, and fails the test for any other list.
 func serveLists(t *testing.T, pages map[string]string) (url string) {
 	t.Helper()
 	server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Holdfast-Node", "n1")
 		page, isKnown := pages[r.URL.RawQuery]
-		if !isKnown {
+		switch {
+		case r.URL.Path != "/v1/kv":
+			w.WriteHeader(http.StatusNotFound)
+		case !isKnown:
 			t.Errorf("got the unexpected request %s %s", r.Method, r.URL)
 			w.WriteHeader(http.StatusBadRequest)
+		case page == unavailablePage:
+			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 		io.WriteString(w, page)
 	}))
@@ -33,7 +40,7 @@ func TestFlagsOfList(t *testing.T) {
 		"--limit 20000":        "after=&limit=10000&prefix=",
 		"--reverse --limit 10": "after=&limit=10&prefix=&reverse=true",
 		"--after a --before c": "after=a&before=c&limit=10000&prefix=",
-		"--per-key":            "after=&consistency=per_key&limit=10000&prefix=",
+		"--per-key":            "after=&consistency=per_key&prefix=",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			server := serveLists(t, map[string]string{query: `{"items":[{"key":"b"}]}`})
@@ -45,11 +52,21 @@ func TestFlagsOfList(t *testing.T) {
 	}
 }
 
+func TestCheckOfWatchedPrefixTakesNoSnapshot(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server := serveLists(t, map[string]string{"consistency=per_key&limit=1&prefix=%2A": `{"items":[{"key":"*"}]}`})
+		if _, _, errOut := execute(t, "", "watch", "--prefix", "*", "--server", server); strings.Contains(errOut, "literal") {
+			t.Errorf("got %q, want no warning about the prefix", errOut)
+		}
+	})
+}
+
 // A snapshot could pause the writers of the prefix, although the preview only counts keys.
 func TestPreviewOfDeletionTakesNoSnapshot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		server := serveLists(t, map[string]string{"consistency=per_key&limit=10000&prefix=a": `{"items":[{"key":"a"}]}`})
+		server := serveLists(t, map[string]string{"consistency=per_key&prefix=a": `{"items":[{"key":"a"}]}`})
 		_, _, errOut := execute(t, "no\n", "delete", "--prefix", "a", "--server", server)
 		if want := `1 key with the prefix "a"`; !strings.Contains(errOut, want) {
 			t.Errorf("got %q, want %q in it", errOut, want)

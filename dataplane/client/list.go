@@ -58,9 +58,9 @@ func Reverse() Option { return newOption("Reverse", fieldReverse, "true") }
 // maxPageSize is the most items that a server returns at a time.
 const maxPageSize = 10_000
 
-// PageSize sets how many items the client asks for at a time: 1 to 10,000. The default is 10,000 for List, so that
-// most lists are one snapshot, and 1,000 for DeletePrefix. If you stop after a few keys, set it to that number,
-// because the cluster otherwise reads and sends a whole page.
+// PageSize sets how many items the client asks for at a time: 1 to 10,000. The default is 10,000, so that most
+// lists are one snapshot. It is 1,000 with PerKey or Stale, and for DeletePrefix. If you stop after a few keys, set
+// it to that number, because the cluster otherwise reads and sends a whole page.
 func PageSize(items int) Option { return newOption("PageSize", fieldLimit, strconv.Itoa(items)) }
 
 // PerKey makes a List give up its snapshot. Each key is still current, but a page may show a part of a transaction.
@@ -85,9 +85,12 @@ func ReportSnapshot(isSnapshot *bool) Option {
 func (c *Client) List(ctx context.Context, prefix string, options ...Option) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		op := newListOperation("list", http.MethodGet, prefix)
-		op.query.Set("limit", strconv.Itoa(maxPageSize))
 		op.setOptions("List", options)
-		if op.query.Get("before") == "" {
+		// Only a snapshot is worth the memory that a large page takes at the node.
+		if !op.query.Has("limit") && !op.query.Has("consistency") {
+			op.query.Set("limit", strconv.Itoa(maxPageSize))
+		}
+		if op.query.Get("before") == "" { // a node of 0.8.0 would reject it
 			op.query.Del("before")
 		}
 		isReverse := op.query.Has("reverse")

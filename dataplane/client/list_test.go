@@ -82,22 +82,22 @@ func TestListPages(t *testing.T) {
 		"each key on its own": {
 			options: options{client.PerKey()},
 			pages: map[string]string{
-				"consistency=per_key&limit=10000&prefix=":         `{"items":[{"key":"a"}],"next":"a"}`,
-				"after=a&consistency=per_key&limit=10000&prefix=": `{"items":[{"key":"b"}]}`,
+				"consistency=per_key&prefix=":         `{"items":[{"key":"a"}],"next":"a"}`,
+				"after=a&consistency=per_key&prefix=": `{"items":[{"key":"b"}]}`,
 			},
 			want: []string{"a", "b"},
 		},
 		"a later page comes from a node of 0.8.0": {
 			options: options{client.PerKey()},
 			pages: map[string]string{
-				"consistency=per_key&limit=10000&prefix=": `{"items":[{"key":"a"}],"next":"a"}`,
-				"after=a&limit=10000&prefix=":             `{"items":[{"key":"b"}]}`,
+				"consistency=per_key&prefix=": `{"items":[{"key":"a"}],"next":"a"}`,
+				"after=a&prefix=":             `{"items":[{"key":"b"}]}`,
 			},
 			want: []string{"a", "b"},
 		},
 		"no other option is dropped for such a node": {
 			options: options{client.PerKey(), client.Reverse()},
-			pages:   map[string]string{"limit=10000&prefix=": `{"items":[{"key":"a"}]}`},
+			pages:   map[string]string{"prefix=": `{"items":[{"key":"a"}]}`},
 			err:     client.ErrInvalid,
 		},
 	} {

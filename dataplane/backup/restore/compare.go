@@ -95,7 +95,7 @@ func (f *fullRestore) compareOrRewrite(
 func (f *fullRestore) checkNoExtraKeys(ctx context.Context, want keyCounts) error {
 	var got keyCounts
 	reportedAt := time.Now()
-	for item, err := range f.restorer.List(ctx, "", client.PerKey()) {
+	for item, err := range f.restorer.List(ctx, "", client.PerKey(), client.PageSize(10_000)) {
 		if err != nil {
 			return err
 		}

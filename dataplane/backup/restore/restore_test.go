@@ -161,6 +161,9 @@ func fakeNode(t *testing.T, list func() string, write func(key string) string) c
 		case "/v1/cluster":
 			io.WriteString(w, `{"settings":{"partitions":4,"replication_factor":1},"cluster_version":2}`)
 		case "/v1/kv":
+			if r.URL.Query().Get("consistency") != "per_key" {
+				t.Errorf("got the list %s, want one without a snapshot, which could pause writers", r.URL)
+			}
 			io.WriteString(w, `{"items":[`+list()+`]}`)
 		default:
 			var batch struct {
@@ -199,6 +202,28 @@ func TestLowerClusterVersionIsRejected(t *testing.T) {
 	r.AllowsWeaker = true
 	if _, _, err := r.Prefix(t.Context(), "a", "a", KeepExisting); err != nil {
 		t.Errorf("with AllowsWeaker: %v", err)
+	}
+}
+
+// A standby deletes its keys, and a restore counts them. The fake node fails the test if either asks for a snapshot.
+func TestWalksOverAllKeysTakeNoSnapshot(t *testing.T) {
+	t.Parallel()
+	var isDeleted atomic.Bool
+	c, err := client.New(fakeNode(t, func() string { return `{"key":"old"}` }, func(key string) string {
+		isDeleted.CompareAndSwap(false, key == "old")
+		return `{"status":200}`
+	}))
+	must(t, err)
+	defer c.Close()
+
+	standby := follower{cluster: &partition.Map{Partitions: make([]partition.Configuration, 4)}}
+	if err := standby.deleteAll(t.Context(), batcher{client: c}); err != nil || !isDeleted.Load() {
+		t.Errorf("got %v, and the key deleted: %t; want it deleted", err, isDeleted.Load())
+	}
+
+	restore := fullRestore{Restore: &Restore{}, restorer: c}
+	if err := restore.checkNoExtraKeys(t.Context(), keyCounts{}); !errors.Is(err, ErrDiffers) {
+		t.Errorf("got %v for an extra key, want ErrDiffers", err)
 	}
 }
 
