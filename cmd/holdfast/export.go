@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"iter"
 	"log/slog"
+	"net/http"
 	"os"
 	"slices"
 	"syscall"
@@ -99,16 +100,16 @@ func (c *exportCommand) exportList(
 
 // noSnapshotWarning goes to standard error, because the import of 0.8.0 rejects a last line with another field.
 const noSnapshotWarning = "Warning: the export is not a snapshot, and may contain a part of a transaction. " +
-	"A list is one only up to 10,000 keys or 4 MiB, and from cluster version 6 on. " +
+	"A list is one only up to 10,000 keys or 4 MiB, if the keys can be read in time, and from cluster version 6 on. " +
 	"Add --snapshot to export one point in time, or --snapshot=false to accept a list."
 
-// list returns the keys as a snapshot if they fit into one page. Otherwise it starts over and reads each key on its
-// own, because a snapshot of each page would pause writers without making the export consistent.
+// list returns the keys as a snapshot if the cluster provides one in a single page. Otherwise it starts over and reads
+// each key on its own, because a snapshot of each page would pause writers without making the export consistent.
 func (c *exportCommand) list(ctx context.Context, kv *client.Client, isSnapshot *bool) iter.Seq2[client.Item, error] {
 	return func(yield func(client.Item, error) bool) {
 		if !c.forbidsSnapshot() {
 			for item, err := range kv.List(ctx, c.Prefix, client.WithValues(), client.ReportSnapshot(isSnapshot)) {
-				if err == nil && !*isSnapshot {
+				if !*isSnapshot && (err == nil || mayLackOnlySnapshot(err)) {
 					break
 				}
 				if !yield(item, err) || err != nil {
@@ -117,9 +118,15 @@ func (c *exportCommand) list(ctx context.Context, kv *client.Client, isSnapshot 
 			}
 		}
 		if !*isSnapshot {
-			kv.List(ctx, c.Prefix, client.WithValues(), client.PerKey())(yield)
+			kv.List(ctx, c.Prefix, client.WithValues(), client.PerKey(), client.PageSize(maxListPageSize))(yield)
 		}
 	}
+}
+
+// mayLackOnlySnapshot reports whether a list may have failed because its keys kept changing or stayed locked.
+func mayLackOnlySnapshot(err error) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	return ok && e.Status == http.StatusServiceUnavailable
 }
 
 // finish ends a complete export, unless its prefix was a mistake.

@@ -71,8 +71,9 @@ func TestExportOfPrefixIsOneSnapshotOrWarns(t *testing.T) {
 			perKey:               `{"items":[` + first + `],"next":"k1"}`,
 			"after=k1&" + perKey: `{"items":[` + second + `]}`,
 		}},
-		"cluster version 5":  {warns: true, pages: map[string]string{snapshot: both + "}", perKey: both + "}"}},
-		"no snapshot wanted": {flags: []string{"--snapshot=false"}, pages: map[string]string{perKey: both + "}"}},
+		"keys that stay locked": {warns: true, pages: map[string]string{snapshot: unavailablePage, perKey: both + "}"}},
+		"cluster version 5":     {warns: true, pages: map[string]string{snapshot: both + "}", perKey: both + "}"}},
+		"no snapshot wanted":    {flags: []string{"--snapshot=false"}, pages: map[string]string{perKey: both + "}"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
