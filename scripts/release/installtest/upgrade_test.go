@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	previousRelease        = "0.7.0"
+	previousRelease        = "0.8.0"
 	previousImage          = "holdfast:" + previousRelease
-	previousClusterVersion = "4"
-	currentClusterVersion  = "5"
+	previousClusterVersion = "5"
+	currentClusterVersion  = "6"
 )
 
 // checkOutRelease returns a directory with the sources of a release. It searches the log, as a clone may lack tags.
