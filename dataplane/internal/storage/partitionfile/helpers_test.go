@@ -103,9 +103,11 @@ func iterate(f *File, reader Reader, direction int, bound []byte, limit int) (it
 	}
 	defer scan.Close()
 
-	seek, step := scan.Seek, scan.Next
+	seek := scan.Seek
+	step := scan.Next
 	if direction == backward {
-		seek, step = scan.SeekBefore, scan.Prev
+		seek = scan.SeekBefore
+		step = scan.Prev
 	}
 	for err = seek(bound); err == nil && scan.Key() != nil && len(items) < limit; err = step() {
 		item, err := scan.Item(math.MaxInt)
