@@ -126,11 +126,7 @@ func (o *Operation) String() string {
 		}
 		return "get -> (none)"
 	case o.Page != nil && o.Outcome == Applied:
-		text := fmt.Sprintf("list %q after %q to %q ->", o.Page.Prefix, o.Page.After, o.Page.Last)
-		for i := range o.Page.Items {
-			text += fmt.Sprintf(" %s=%s", o.Page.Items[i].Key, o.Page.Items[i].Value)
-		}
-		return text
+		return o.Page.String()
 	}
 	text := fmt.Sprintf("%s -> %s", o.request(), o.Outcome)
 	if o.Kind != Transact && o.IsAcknowledged() && o.Found {

@@ -38,7 +38,7 @@ func likelyOrder(in *input) (queue string, rank uint64) {
 
 	for _, p := range in.Parts() {
 		if lineage, sequence, ok := ParseETag(p.ETag); ok && p.IsWrite() {
-			return "lineage " + lineage, sequence
+			return "lineage " + lineage + " " + TagOf(p.Key), sequence // a unit may span partitions
 		}
 	}
 	return "", 0

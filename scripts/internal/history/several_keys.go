@@ -9,11 +9,24 @@ import (
 
 // Page is what a list says about the keys in a range: which of them have a value.
 type Page struct {
-	Prefix   string `json:"prefix"`
-	After    string `json:"after,omitempty"`     // the range begins after this key
-	Last     string `json:"last,omitempty"`      // the last key of the range; empty: the last one with the prefix
-	IsStream bool   `json:"is_stream,omitempty"` // a stream has several pages, so its keys are from different moments
-	Items    []Item `json:"items,omitempty"`
+	Prefix    string `json:"prefix"`
+	Delimiter string `json:"delimiter,omitempty"`
+
+	// These fields bound the names in the range, unless they are empty. A name is a key, or else its common prefix.
+	// After and Before are exclusive, and are what the client has asked for. First and Last are inclusive, and are where
+	// the server has ended a page in reverse or in forward order.
+	After  string `json:"after,omitempty"`
+	Before string `json:"before,omitempty"`
+	First  string `json:"first,omitempty"`
+	Last   string `json:"last,omitempty"`
+
+	// In a snapshot, all keys are from one moment. A stream is several pages that are no snapshot, so each key may be
+	// from a different moment. In any other page, the keys of each partition are from one moment.
+	IsSnapshot bool `json:"is_snapshot,omitempty"`
+	IsStream   bool `json:"is_stream,omitempty"`
+
+	Items          []Item   `json:"items,omitempty"`
+	CommonPrefixes []string `json:"common_prefixes,omitempty"`
 
 	// IsRestored means that the page was read from another cluster, into which a point in time had been restored. The
 	// operation's Call and Return enclose that point. Age is the longest time for which TTLs may have run there.
@@ -30,9 +43,47 @@ type Item struct {
 	TTL      time.Duration `json:"ttl,omitempty"`       // in a restored page, the time until the value expires
 }
 
-// Covers reports whether the page would list the key if the key had a value.
+// Name returns the name under which a key with the page's prefix is listed, and whether that is a common prefix.
+func (p *Page) Name(key string) (name string, isCommonPrefix bool) {
+	before, _, found := strings.Cut(strings.TrimPrefix(key, p.Prefix), p.Delimiter)
+	if p.Delimiter == "" || !found {
+		return key, false
+	}
+	return p.Prefix + before + p.Delimiter, true
+}
+
+// IsInRange reports whether a name is within the page's prefix and bounds.
+func (p *Page) IsInRange(name string) bool {
+	isAboveStart := name > p.After && name >= p.First
+	isBelowEnd := (p.Before == "" || name < p.Before) && (p.Last == "" || name <= p.Last)
+	return strings.HasPrefix(name, p.Prefix) && isAboveStart && isBelowEnd
+}
+
+// Covers reports whether the page reveals if the key has a value. A listed common prefix reveals that of none of its keys.
 func (p *Page) Covers(key string) bool {
-	return strings.HasPrefix(key, p.Prefix) && key > p.After && (p.Last == "" || key <= p.Last)
+	name, isCommonPrefix := p.Name(key)
+	return strings.HasPrefix(key, p.Prefix) && p.IsInRange(name) && !(isCommonPrefix && slices.Contains(p.CommonPrefixes, name))
+}
+
+// String returns the range and the contents of the page.
+func (p *Page) String() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "list %q after %q to %q", p.Prefix, p.After, p.Last)
+	if p.First != "" || p.Before != "" {
+		fmt.Fprintf(&b, " from %q before %q", p.First, p.Before)
+	}
+	if p.Delimiter != "" {
+		fmt.Fprintf(&b, " with delimiter %q", p.Delimiter)
+	}
+
+	b.WriteString(" ->")
+	for i := range p.Items {
+		fmt.Fprintf(&b, " %s=%s", p.Items[i].Key, p.Items[i].Value)
+	}
+	for _, prefix := range p.CommonPrefixes {
+		fmt.Fprintf(&b, " %s...", prefix)
+	}
+	return b.String()
 }
 
 // Transaction is what a client asked for, and what was done. If all checks hold, Then is run, otherwise
@@ -77,10 +128,11 @@ func anyWrite(operations []Operation) bool {
 	return false
 }
 
-// Keys returns the keys that the operation names. For a list these are the keys that it found.
+// Keys returns the keys that the operation names. For a list these are the keys and common prefixes that it found.
 func (o *Operation) Keys() (keys []string) {
 	switch {
 	case o.Page != nil:
+		keys = slices.Clone(o.Page.CommonPrefixes) // so that a prefix which no client has used has a unit too
 		for i := range o.Page.Items {
 			keys = append(keys, o.Page.Items[i].Key)
 		}

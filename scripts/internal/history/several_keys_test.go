@@ -37,6 +37,13 @@ func page(p Page, items ...string) Operation {
 	return Operation{Kind: List, Page: &p}
 }
 
+// across returns a transaction that writes a value to two keys in different partitions.
+func across(value string) Operation {
+	return Operation{Kind: Transact, Key: "(u)", Transaction: &Transaction{Then: []Operation{
+		{Kind: Put, Key: "(u)a", Value: value, Blind: true}, {Kind: Put, Key: "(u)b", Value: value, Blind: true},
+	}}}
+}
+
 func with(outcome Outcome, o Operation) Operation {
 	o.Outcome = outcome
 	return o
@@ -146,6 +153,50 @@ func TestCheckOperationsOnSeveralKeys(t *testing.T) {
 		"a list has the same ETag for another value": {[]Operation{at(0, 9, Operation{Kind: Put, Value: "1", ETag: "x"}),
 			at(0, 9, Operation{Kind: Put, Value: "2", Outcome: Unknown}),
 			at(4, 5, Operation{Kind: List, Page: &Page{Items: []Item{{Key: "k", ETag: "x", Value: "2", HasValue: true}}}})}, false},
+	} {
+		v := Check(c.history, 10*time.Second, filepath.Join(t.TempDir(), "visualization.html"))
+		if got := v.Good(); got != c.good {
+			t.Errorf("%s: good %v, want %v (result %v, violations %v)", name, got, c.good, v.Result, v.Violations)
+		}
+	}
+}
+
+func TestCheckSnapshotsAndRanges(t *testing.T) {
+	t.Parallel()
+	snapshot := Page{IsSnapshot: true}
+	put := func(key string) Operation { return Operation{Kind: Put, Key: key, Value: "1"} }
+	remove := func(key string) Operation { return Operation{Kind: Delete, Key: key, Found: true} }
+	directories := func(names ...string) Operation {
+		return page(Page{IsSnapshot: true, Delimiter: ")", CommonPrefixes: names})
+	}
+
+	for name, c := range map[string]struct {
+		history []Operation
+		good    bool
+	}{
+		"a snapshot has a transaction":      {[]Operation{at(0, 9, across("1")), at(2, 3, page(snapshot, "(u)a=1", "(u)b=1"))}, true},
+		"a snapshot has half a transaction": {[]Operation{at(0, 9, across("1")), at(2, 3, page(snapshot, "(u)a=1"))}, false},
+		"a plain page has half of it":       {[]Operation{at(0, 9, across("1")), at(2, 3, page(Page{}, "(u)a=1"))}, true},
+		"a snapshot has only the later write": {[]Operation{at(1, 2, put("(u)a")), at(3, 4, put("(u)b")),
+			at(0, 9, page(snapshot, "(u)b=1"))}, false},
+		"two snapshots disagree on the order of writes": {[]Operation{at(0, 9, put("(u)a")), at(0, 9, put("(u)b")),
+			at(0, 9, page(snapshot, "(u)a=1")), at(0, 9, page(snapshot, "(u)b=1"))}, false},
+
+		"a key is the exclusive bound":       {[]Operation{at(0, 1, put("k")), at(2, 3, page(Page{Before: "k"}))}, true},
+		"a key below the bound is missing":   {[]Operation{at(0, 1, put("k")), at(2, 3, page(Page{Before: "l"}))}, false},
+		"a reverse page ends above a key":    {[]Operation{at(0, 1, put("k")), at(2, 3, page(Page{First: "l"}))}, true},
+		"a reverse page lacks its last name": {[]Operation{at(0, 1, put("k")), at(2, 3, page(Page{First: "k"}))}, false},
+
+		"a common prefix stands for a key": {[]Operation{at(0, 1, put("(u)a")), at(2, 3, directories("(u)"))}, true},
+		"a common prefix is missing":       {[]Operation{at(0, 1, put("(u)a")), at(2, 3, directories())}, false},
+		"a common prefix was never used":   {[]Operation{at(2, 3, directories("(u)"))}, false},
+		"a common prefix has lost its keys": {[]Operation{at(0, 1, put("(u)a")), at(2, 3, remove("(u)a")),
+			at(4, 5, directories("(u)"))}, false},
+		"a common prefix is missing while its key moves": {[]Operation{at(0, 1, put("(u)a")), at(3, 4, put("(u)b")),
+			at(5, 6, remove("(u)a")), at(2, 9, directories())}, false},
+		"a page begins after a common prefix": {[]Operation{at(0, 1, put("(u)a")), at(2, 3, page(Page{Delimiter: ")", After: "(u)"}))}, true},
+		"a common prefix spans units": {[]Operation{at(0, 1, put("d/1")), at(0, 1, put("d/2")), at(2, 3, remove("d/1")),
+			at(4, 5, page(Page{Delimiter: "/", CommonPrefixes: []string{"d/"}}))}, true},
 	} {
 		v := Check(c.history, 10*time.Second, filepath.Join(t.TempDir(), "visualization.html"))
 		if got := v.Good(); got != c.good {

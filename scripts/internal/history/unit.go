@@ -17,7 +17,8 @@ type unit struct {
 // input is what an operation does to the keys of a unit.
 type input struct {
 	*Operation
-	reads []Operation // a list reads each key of the unit in its range
+	reads  []Operation // a list reads each key of the unit in its range
+	someOf [][]string  // the keys of each common prefix that a list has found, of which at least one has a value
 }
 
 // String returns the operation and its outcome. For a list it includes only the unit's keys.
@@ -31,6 +32,9 @@ func (in *input) String() string {
 	}
 	for i := range in.reads {
 		text += " " + in.reads[i].Key + " " + in.reads[i].String()
+	}
+	for _, keys := range in.someOf {
+		text += " one of " + strings.Join(keys, ", ")
 	}
 	return text
 }
@@ -179,13 +183,30 @@ func addPage(units map[string]*unit, keys []string, values map[Item]string, o *O
 		found[o.Page.Items[i].Key] = &o.Page.Items[i]
 	}
 
-	reads := map[string][]Operation{}
+	inputs := map[string]*input{}
+	inputOf := func(key string) *input {
+		name := UnitOf(key)
+		if inputs[name] == nil {
+			inputs[name] = &input{Operation: o}
+			units[name].add(inputs[name])
+		}
+		return inputs[name]
+	}
+	isOneMoment := func(key string) bool {
+		spansPartitions := UnitOf(key) != TagOf(key)
+		return !o.Page.IsStream && (!spansPartitions || o.Page.IsSnapshot || o.IsRestored())
+	}
+
+	summarized := map[string][]string{} // the keys of each listed common prefix
 	first, _ := slices.BinarySearch(keys, max(o.Page.After, o.Page.Prefix))
 	for _, key := range keys[first:] {
 		if !strings.HasPrefix(key, o.Page.Prefix) {
 			break
 		}
 		if !o.Page.Covers(key) {
+			if name, _ := o.Page.Name(key); o.Page.IsInRange(name) {
+				summarized[name] = append(summarized[name], key)
+			}
 			continue
 		}
 
@@ -195,17 +216,22 @@ func addPage(units map[string]*unit, keys []string, values map[Item]string, o *O
 			get.Blind = false
 		}
 
-		// The keys of a stream are from several pages, and those of a page from one moment only within a partition.
-		spansPartitions := UnitOf(key) != TagOf(key)
-		if o.Page.IsStream || (spansPartitions && !o.IsRestored()) {
+		if isOneMoment(key) {
+			in := inputOf(key)
+			in.reads = append(in.reads, get)
+		} else {
 			units[UnitOf(key)].add(&input{Operation: &get})
-			continue
 		}
-		reads[UnitOf(key)] = append(reads[UnitOf(key)], get)
 	}
 
-	for name, r := range reads {
-		units[name].add(&input{Operation: o, reads: r})
+	// A common prefix proves something about a unit only if no other unit has keys with that prefix.
+	for _, prefix := range o.Page.CommonPrefixes {
+		some := summarized[prefix]
+		isInOtherUnit := func(key string) bool { return UnitOf(key) != UnitOf(prefix) }
+		if len(some) > 0 && isOneMoment(prefix) && !slices.ContainsFunc(some, isInOtherUnit) {
+			in := inputOf(prefix)
+			in.someOf = append(in.someOf, some)
+		}
 	}
 }
 
@@ -217,6 +243,9 @@ func (u *unit) apply(s []content, in *input) (bool, []content) {
 	case in.IsRestored():
 		return u.allowsRestored(s, in), s // an expiry in the other cluster says nothing about this one
 	case in.Page != nil:
+		if slices.ContainsFunc(in.someOf, func(keys []string) bool { return u.countExisting(s, keys) == 0 }) {
+			return false, s
+		}
 		return u.run(s, in.reads)
 	}
 	return u.run(s, []Operation{*in.Operation})

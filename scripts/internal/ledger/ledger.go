@@ -67,9 +67,14 @@ type Ledger struct {
 // Group returns the accounts of a group.
 func (l *Ledger) Group(number int) (keys []string) {
 	for i := range GroupSize {
-		keys = append(keys, fmt.Sprintf("%saccount-%d-%d", l.Scope+Prefix, number, i))
+		keys = append(keys, fmt.Sprint(l.GroupPrefix(number), i))
 	}
 	return keys
+}
+
+// GroupPrefix returns the prefix that only the accounts of a group have.
+func (l *Ledger) GroupPrefix(number int) string {
+	return fmt.Sprintf("%saccount-%d-", l.Scope+Prefix, number)
 }
 
 // Begin records a transfer before it is sent, and sets its receipt.

@@ -55,6 +55,7 @@ type key struct {
 	isDeleted     bool                 // a client may have deleted the key
 	isExpiring    bool                 // a client may have written the key with a TTL
 	isIncremented bool                 // the key's values are numbers, which are not unique
+	isUnrecorded  bool                 // the history lacks the writes of the key
 }
 
 // span is the range of sequences (from, to].
@@ -97,11 +98,15 @@ func New(partitions int, operations []history.Operation, streams []*Stream) *Log
 	return l
 }
 
-// MarkCounters says that clients outside the history increment the keys with a prefix. Watches may show any value of
-// these keys. All other checks apply to them.
-func (l *Log) MarkCounters(prefix string) {
+// MarkUnrecorded says that clients outside the history write the keys with a prefix, and whether they delete them too.
+// Watches may show any value of these keys. All other checks apply to them.
+func (l *Log) MarkUnrecorded(prefix string, areDeleted bool) {
 	for name, k := range l.keys {
-		k.isIncremented = k.isIncremented || strings.HasPrefix(name, prefix)
+		if strings.HasPrefix(name, prefix) {
+			k.isUnrecorded = true
+			k.isDeleted = k.isDeleted || areDeleted
+			k.hasRemoval = k.hasRemoval || areDeleted
+		}
 	}
 }
 

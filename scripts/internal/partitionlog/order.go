@@ -43,11 +43,14 @@ type low struct {
 //
 // For example, suppose that key a is written at sequences 3 and 7, and key b at 8. A list that shows a from 3 and b
 // from 8 matches no position. A read of a from 3 is valid only if nobody had seen 7 or 8 when the read was called.
+//
+// CheckOrder also compares the partitions of each snapshot with each other.
 func (l *Log) CheckOrder(operations []history.Operation, streams []*Stream) (checked int) {
 	responses := make([][]*response, len(l.partitions))
 	for i := range operations {
 		if operations[i].Outcome == history.Applied {
 			l.addResponses(responses, &operations[i])
+			l.checkSnapshot(&operations[i])
 		}
 	}
 
@@ -74,6 +77,10 @@ func (l *Log) CheckOrder(operations []history.Operation, streams []*Stream) (che
 
 // addResponses splits an operation into one response for each partition that it touched.
 func (l *Log) addResponses(responses [][]*response, o *history.Operation) {
+	if o.Page != nil && o.IsRedis {
+		return // KEYS reveals no sequences
+	}
+
 	byPartition := map[int]*response{}
 	get := func(id int) *response {
 		a := byPartition[id]
@@ -94,6 +101,8 @@ func (l *Log) addResponses(responses [][]*response, o *history.Operation) {
 			get(id).write = sequence
 		case p.Kind == history.Get && !p.Found && l.keys[p.Key].maySeeUnloggedDelete(o):
 			// The key may have been absent between two commands of one commit, which is no position of the log.
+		case o.Page != nil && l.mayBeAhead(o.Page, p.Key):
+			listed[p.Key] = true
 		case p.Kind == history.Get && (ok || !p.Found):
 			listed[p.Key] = true
 			a := get(id)
@@ -110,10 +119,52 @@ func (l *Log) addResponses(responses [][]*response, o *history.Operation) {
 		if !strings.HasPrefix(name, o.Page.Prefix) {
 			break
 		}
-		if o.Page.Covers(name) && !listed[name] {
+		if o.Page.Covers(name) && !listed[name] && !l.mayBeAhead(o.Page, name) {
 			a := get(l.keys[name].partition)
 			a.reads = append(a.reads, read{name, 0})
 		}
+	}
+}
+
+// mayBeAhead reports whether a page may show a key from a later position than its neighbours. A transaction across
+// partitions takes effect when it is decided, but gets its sequences afterwards. A snapshot in between shows its
+// writes, and not the other writes that precede them in the log. Porcupine or the ledger checks these keys.
+func (l *Log) mayBeAhead(p *history.Page, key string) bool {
+	return p.IsSnapshot && (history.UnitOf(key) != history.TagOf(key) || l.keys[key].isUnrecorded)
+}
+
+// checkSnapshot checks that the values of a snapshot existed at the same time, whichever partitions they are in. They
+// did not if one had been replaced before the write of another one began.
+func (l *Log) checkSnapshot(o *history.Operation) {
+	if o.Page == nil || !o.Page.IsSnapshot {
+		return
+	}
+
+	var newest, replacement *change
+	for _, item := range o.Page.Items {
+		k := l.keys[item.Key]
+		_, sequence, ok := history.ParseETag(item.ETag)
+		if !ok || !l.partitions[k.partition].isKnown() {
+			continue
+		}
+
+		shown, next := k.at(sequence)
+		if w := shown.acknowledged; w != nil && (newest == nil || w.Call > newest.acknowledged.Call) {
+			newest = shown
+		}
+		for next != nil && next.acknowledged == nil {
+			_, next = k.at(next.sequence)
+		}
+		if next != nil && (replacement == nil || next.acknowledged.Return < replacement.acknowledged.Return) {
+			replacement = next
+		}
+	}
+
+	if newest != nil && replacement != nil && replacement.acknowledged.Return < newest.acknowledged.Call {
+		l.fail("a snapshot has no single point in time: its %s was replaced by %.4f s, and its %s was written from %.4f s on: "+
+			"client %d at %s, %.3f to %.3f s: %.400s",
+			replacement.key, replacement.acknowledged.Return.Seconds(), newest.key, newest.acknowledged.Call.Seconds(),
+			o.Client, o.Node, o.Call.Seconds(), o.Return.Seconds(), o)
 	}
 }
 

@@ -48,6 +48,12 @@ func list(found ...any) history.Operation {
 	return history.Operation{Kind: history.List, Page: p}
 }
 
+func snapshot(found ...any) history.Operation {
+	o := list(found...)
+	o.Page.IsSnapshot = true
+	return o
+}
+
 // transact returns a transaction that writes keys; one that begins with "-" is deleted.
 func transact(sequence int, keys ...string) history.Operation {
 	t := &history.Transaction{}
@@ -76,6 +82,12 @@ func TestCheckOrder(t *testing.T) {
 		"keys of a list are from two moments": {[]history.Operation{at(0, 9, put("a", 1)), at(0, 9, put("a", 2)), at(0, 9, put("e", 3)),
 			at(0, 9, list("a", 1, "e", 3))}, "there is a change at 2"},
 		"the same in two partitions": {[]history.Operation{at(0, 9, put("a", 1)), at(0, 9, put("a", 2)), at(0, 9, put("other", 3)),
+			at(0, 9, list("a", 1, "other", 3))}, ""},
+		"a snapshot of two partitions": {[]history.Operation{at(0, 1, put("a", 1)), at(2, 5, put("a", 2)), at(4, 5, put("other", 3)),
+			at(0, 9, snapshot("a", 1, "other", 3))}, ""},
+		"a snapshot has only the later write": {[]history.Operation{at(0, 1, put("a", 1)), at(2, 3, put("a", 2)), at(4, 5, put("other", 3)),
+			at(0, 9, snapshot("a", 1, "other", 3))}, "no single point in time"},
+		"a plain page has only the later write": {[]history.Operation{at(0, 1, put("a", 1)), at(2, 3, put("a", 2)), at(4, 5, put("other", 3)),
 			at(0, 9, list("a", 1, "other", 3))}, ""},
 		"a list lacks a key": {[]history.Operation{at(0, 9, put("a", 1)), at(0, 9, put("e", 2)), at(0, 9, list("e", 2))}, "has no a"},
 		"a list lacks a key that may be deleted": {[]history.Operation{at(0, 9, put("a", 1)), at(0, 9, put("e", 2)), at(0, 9, list("e", 2)),

@@ -205,7 +205,7 @@ func (w *watcher) checkValue(e *Event) {
 		w.fail("it shows %q", e.Key)
 	case e.Type == "delete" && !mayHaveExpired && !mayBeDeleted:
 		w.fail("%s is gone (%q), but no client has done that", e.Key, e.Reason)
-	case e.Type == "delete" || e.Refreshed || k.isIncremented:
+	case e.Type == "delete" || e.Refreshed || k.isIncremented || k.isUnrecorded:
 	case !wasSent || outcome == history.NotApplied || outcome == history.ConditionFailed:
 		w.fail("it shows %s = %q, which was never applied (%s)", e.Key, e.Value, outcome)
 	}

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -28,6 +29,9 @@ func TestRequestsKeepPromises(t *testing.T) {
 		}
 		store.ServeHTTP(w, r)
 	})
+	keys := c.Keys()
+	keys.HasSnapshots = true
+	c.Keys = func() KeySet { return keys }
 
 	if err := c.Run(ctx); err != nil {
 		t.Fatal(err)
@@ -41,6 +45,7 @@ func TestRequestsKeepPromises(t *testing.T) {
 		"reads of groups":       f.GroupReads,
 		"ordered responses":     f.Ordered,
 		"operations in batches": f.BatchOperations,
+		"snapshots":             f.Snapshots,
 		"listed keys":           f.Items,
 	} {
 		if count == 0 {
@@ -153,32 +158,47 @@ func (s *fakeStore) run(o *jsonOperation) map[string]any {
 
 func (s *fakeStore) list(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
-	items := []any{}
+	isStream := r.Header.Get("Accept") != ""
 	out := json.NewEncoder(w)
+	keys := slices.Sorted(maps.Keys(s.values))
+	if q.Has("reverse") {
+		slices.Reverse(keys)
+	}
 
-	for _, key := range slices.Sorted(maps.Keys(s.values)) {
-		if !strings.HasPrefix(key, q.Get("prefix")) || key <= q.Get("after") {
+	var items []any
+	var prefixes []string
+	end := map[string]any{"end": isStream, "snapshot": !q.Has("consistency")}
+	for _, key := range keys {
+		rest, hasPrefix := strings.CutPrefix(key, q.Get("prefix"))
+		_, tail, isSummarized := strings.Cut(rest, cmp.Or(q.Get("delimiter"), "\x00"))
+		name := strings.TrimSuffix(key, tail)
+		if !hasPrefix || name <= q.Get("after") || name >= cmp.Or(q.Get("before"), "\xff") || slices.Contains(prefixes, name) {
 			continue
 		}
 
-		item := s.values[key].result(true)
-		item["key"] = key
-		if q.Get("values") == "" {
-			delete(item, "value")
+		line := map[string]any{"common_prefix": name}
+		if isSummarized {
+			prefixes = append(prefixes, name)
+		} else {
+			line = s.values[key].result(true)
+			line["key"] = key
+			if !q.Has("values") {
+				delete(line, "value")
+			}
+			items = append(items, line)
 		}
 
-		items = append(items, item)
-		if r.Header.Get("Accept") != "" {
-			_ = out.Encode(item)
-		} else if fmt.Sprint(len(items)) == q.Get("limit") {
-			_ = out.Encode(map[string]any{"items": items, "next": key})
-			return
+		if isStream {
+			_ = out.Encode(line)
+		} else if fmt.Sprint(len(items)+len(prefixes)) == q.Get("limit") {
+			end["next"] = name
+			break
 		}
 	}
 
-	if r.Header.Get("Accept") != "" {
-		_ = out.Encode(map[string]any{"end": true})
-		return
+	if !isStream {
+		end["items"] = items
+		end["common_prefixes"] = prefixes
 	}
-	_ = out.Encode(map[string]any{"items": items})
+	_ = out.Encode(end)
 }

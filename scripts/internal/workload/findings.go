@@ -18,6 +18,7 @@ type Findings struct {
 	Violations []string        // what is wrong according to the other checks
 
 	Pages, Items                                int // the pages of lists, and their keys
+	Snapshots                                   int // the pages and replies to KEYS that were checked as snapshots
 	Transactions                                int // transactions that were acknowledged, or only read
 	BatchOperations                             int
 	RedisCommands, RedisTransactions, Pipelined int // completed commands; those on groups of keys; those in pipelines
@@ -34,6 +35,10 @@ func Check(operations []history.Operation, streams []*partitionlog.Stream, parti
 	f := &Findings{}
 	for i := range operations {
 		o := &operations[i]
+		if o.Outcome == history.Applied && o.Page != nil && o.Page.IsSnapshot {
+			f.Snapshots++
+		}
+
 		switch {
 		case o.Outcome != history.Applied:
 		case o.IsRedis:
@@ -61,12 +66,28 @@ func Check(operations []history.Operation, streams []*partitionlog.Stream, parti
 	// The sequences of this cluster mean nothing in a restored one.
 	served := slices.DeleteFunc(slices.Clone(operations), func(o history.Operation) bool { return o.IsRestored() })
 	log := partitionlog.New(partitions, served, streams)
-	log.MarkCounters(ledger.Prefix)
+	log.MarkUnrecorded(ledger.Prefix, false)
+	log.MarkUnrecorded(tokenPrefix, true)
 	f.Ordered = log.CheckOrder(served, streams)
 	f.Watches = *log.CheckWatches(streams)
 	f.Violations = append(f.Violations, log.Violations...)
-	f.Verdict = history.Check(withoutLedger(operations), timeout, visualization)
+	f.Verdict = history.Check(withoutUnrecorded(operations), timeout, visualization)
 	return f
+}
+
+// withoutUnrecorded removes the ledger's keys and the tokens from all lists, because the history lacks their writes.
+func withoutUnrecorded(operations []history.Operation) []history.Operation {
+	operations = slices.Clone(operations)
+	for i := range operations {
+		if o := &operations[i]; o.Page != nil && o.Page.Prefix == "" {
+			page := *o.Page
+			page.Items = slices.DeleteFunc(slices.Clone(page.Items), func(item history.Item) bool {
+				return strings.HasPrefix(item.Key, ledger.Prefix) || strings.HasPrefix(item.Key, tokenPrefix)
+			})
+			o.Page = &page
+		}
+	}
+	return operations
 }
 
 // Wrong reports whether the history shows a bug. Keys that were not decided in time are not a bug.
@@ -77,8 +98,9 @@ const maxPrinted = 20
 
 // Print prints what was checked, and what is wrong.
 func (f *Findings) Print(w io.Writer) {
-	fmt.Fprintf(w, "%d pages of lists with %d keys, %d transactions, %d operations in batches; %d reads of keys that are written together\n",
-		f.Pages, f.Items, f.Transactions, f.BatchOperations, f.GroupReads)
+	fmt.Fprintf(w, "%d pages of lists with %d keys, %d snapshots, %d transactions, %d operations in batches; "+
+		"%d reads of keys that are written together\n",
+		f.Pages, f.Items, f.Snapshots, f.Transactions, f.BatchOperations, f.GroupReads)
 	fmt.Fprintf(w, "%d Redis commands: %d were transactions, %d in pipelines, %d in pipelines across slots, %d after a WATCH of a missing key\n",
 		f.RedisCommands, f.RedisTransactions, f.Pipelined, f.AcrossSlots, f.WatchedAbsent)
 	fmt.Fprintf(w, "%d responses were ordered by the sequences of their partitions\n", f.Ordered)

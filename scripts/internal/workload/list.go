@@ -1,34 +1,66 @@
 package workload
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"math"
 	"net/url"
+	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
 )
 
-// list lists a group, a set of keys, or some pages of all keys.
+// list lists a group, a set of keys, a bundle, or some pages of all keys.
 func (c *SeveralKeys) list(keys *KeySet) error {
-	q := listQuery{prefix: keys.Prefix, hasValues: c.Random.IntN(4) > 0, pages: 1000}
+	q := c.drawList(keys)
+	q.pages = 1000
 	switch p := c.Random.IntN(10); {
-	case p < 5:
-		q.prefix = string(keys.group(c.Random.IntN(groupsPerSet)))
-	case p == 5:
+	case p == 0:
 		// A long run has many keys.
-		q.prefix = keys.Scope
-		q.after = keys.Prefix
-		q.limit = 20
-		q.pages = 3
-	case p < 8:
+		q = listQuery{prefix: keys.Scope, after: keys.Prefix, hasValues: q.hasValues, limit: 20, pages: 3}
+	case p < 3:
 		q.limit = 1 + c.Random.IntN(20)
-	case p == 8:
+	case p < 5:
 		q.isStream = true
 	}
+	q.wantsSnapshots = keys.HasSnapshots && !q.isPerKey
 	return c.listPages(q)
+}
+
+// drawList returns a query for a group, a set of keys or a bundle. It uses only what the cluster's version offers.
+func (s *Session) drawList(keys *KeySet) listQuery {
+	q := listQuery{hasValues: s.Random.IntN(4) > 0}
+	var delimiters, bounds []string
+	switch p := s.Random.IntN(10); {
+	case p < 4 && keys.bundle != "":
+		q.prefix = string(keys.bundle)
+		delimiters = []string{"b"}
+		bounds = []string{q.prefix + "a", q.prefix + "c", keys.bundle.counter()}
+	case p < 7:
+		q.prefix = string(keys.group(s.Random.IntN(groupsPerSet)))
+		delimiters = []string{"-", "e", "ea"} // they summarize the accounts, left and lease, or only lease
+		bounds = []string{q.prefix + account(1), q.prefix + lease, q.prefix + right}
+	default:
+		q.prefix = keys.Prefix
+		delimiters = []string{"}", "1"}
+		bounds = keys.Keys
+	}
+
+	switch p := s.Random.IntN(8); {
+	case p < 2:
+		q.delimiter = delimiters[s.Random.IntN(len(delimiters))]
+	case p == 2:
+		q.after = bounds[s.Random.IntN(len(bounds))]
+	case p == 3 && keys.HasSnapshots:
+		q.before = bounds[s.Random.IntN(len(bounds))]
+	}
+	if keys.HasSnapshots {
+		q.isReverse = s.Random.IntN(3) == 0
+		q.isPerKey = q.prefix != string(keys.bundle) && s.Random.IntN(6) == 0
+	}
+	return q
 }
 
 // listThrough lists the keys after a key through one node. The cluster must be fully replicated: a list that fails is
@@ -55,49 +87,116 @@ func (c *SeveralKeys) listThrough(name, address, after string) error {
 
 // listQuery says what to list.
 type listQuery struct {
-	prefix, after string
-	hasValues     bool
-	isStream      bool // all keys come in one response
-	limit         int  // items of a page; 0: the server's default
-	pages         int  // the highest number of pages
+	prefix, delimiter string
+	after, before     string
+	hasValues         bool
+	isReverse         bool
+	isPerKey          bool
+	isStream          bool // all keys come in one response
+	wantsSnapshots    bool // each page must be a snapshot
+	limit             int  // items of a page; 0: the server's default
+	pages             int  // the highest number of pages
+}
+
+// values returns the parameters of the query's next page.
+func (q *listQuery) values() url.Values {
+	query := url.Values{"prefix": {q.prefix}}
+	set := func(isWanted bool, name, value string) {
+		if isWanted {
+			query.Set(name, value)
+		}
+	}
+	set(q.delimiter != "", "delimiter", q.delimiter)
+	set(q.after != "", "after", q.after)
+	set(q.before != "", "before", q.before)
+	set(q.hasValues, "values", "true")
+	set(q.isReverse, "reverse", "true")
+	set(q.isPerKey, "consistency", "per_key")
+	set(q.limit > 0, "limit", strconv.Itoa(q.limit))
+	return query
+}
+
+// operation returns the operation of the query's next page, without a result.
+func (q *listQuery) operation() history.Operation {
+	return history.Operation{
+		Kind: history.List,
+		Page: &history.Page{Prefix: q.prefix, Delimiter: q.delimiter, After: q.after, Before: q.before},
+	}
+}
+
+// checkName checks that a key or a common prefix is in the range that was asked for, and follows the previous one.
+func (q *listQuery) checkName(o *history.Operation, name string, isCommonPrefix bool, previous string) error {
+	if want, wantsPrefix := o.Page.Name(name); want != name || wantsPrefix != isCommonPrefix || !o.Page.IsInRange(name) {
+		return contradiction(o, fmt.Sprintf("it has %q (a common prefix: %t), which was not asked for", name, isCommonPrefix))
+	}
+	if previous != "" && (name == previous || (name < previous) != q.isReverse) {
+		return contradiction(o, fmt.Sprintf("it has %q behind %q", name, previous))
+	}
+	return nil
+}
+
+// addItem adds a key to a page.
+func (q *listQuery) addItem(o *history.Operation, key, etag, value string) error {
+	previous := ""
+	if n := len(o.Page.Items); n > 0 {
+		previous = o.Page.Items[n-1].Key
+	}
+	err := q.checkName(o, key, false, previous)
+	o.Page.Items = append(o.Page.Items, history.Item{Key: key, ETag: etag, Value: Unpad(value), HasValue: q.hasValues})
+	return err
+}
+
+// addCommonPrefix adds a common prefix to a page.
+func (q *listQuery) addCommonPrefix(o *history.Operation, prefix string) error {
+	previous := ""
+	if n := len(o.Page.CommonPrefixes); n > 0 {
+		previous = o.Page.CommonPrefixes[n-1]
+	}
+	err := q.checkName(o, prefix, true, previous)
+	o.Page.CommonPrefixes = append(o.Page.CommonPrefixes, prefix)
+	return err
+}
+
+// endPage ends a page at the name next, and makes the query continue there.
+func (q *listQuery) endPage(o *history.Operation, next string) error {
+	if !o.Page.IsInRange(next) {
+		return contradiction(o, fmt.Sprintf("next is %q, which is not in the range", next))
+	}
+
+	if q.isReverse {
+		o.Page.First = next
+		q.before = next
+	} else {
+		o.Page.Last = next
+		q.after = next
+	}
+	if slices.ContainsFunc(o.Keys(), func(name string) bool { return !o.Page.IsInRange(name) }) {
+		return contradiction(o, fmt.Sprintf("next is %q, but the page goes on", next))
+	}
+	return nil
 }
 
 // listPages lists keys, page by page or as a stream.
 func (c *SeveralKeys) listPages(q listQuery) error {
-	query := url.Values{"prefix": {q.prefix}}
-	if q.hasValues {
-		query.Set("values", "true")
-	}
-	if q.limit > 0 {
-		query.Set("limit", strconv.Itoa(q.limit))
-	}
-
 	read := c.readPage
 	if q.isStream {
 		read = c.readStream
 	}
 
 	for range q.pages {
-		if q.after != "" {
-			query.Set("after", q.after)
+		o := q.operation()
+		next, err := read(&o, &q)
+		if err == nil && next != "" {
+			err = q.endPage(&o, next)
 		}
-		o := history.Operation{
-			Kind: history.List,
-			Page: &history.Page{Prefix: q.prefix, After: q.after, IsStream: q.isStream},
-		}
-		next, err := read(&o, query, q.hasValues)
-		if o.Outcome == history.Applied {
-			if next != "" && next <= q.after {
-				return contradiction(&o, fmt.Sprintf("next is %q, which is not behind %q", next, q.after))
-			}
-			o.Page.Last = next
+		if err != nil {
+			return err
 		}
 
 		c.Record(o)
-		if err != nil || o.Outcome != history.Applied || next == "" {
-			return err
+		if next == "" {
+			return nil
 		}
-		q.after = next
 	}
 	return nil
 }
@@ -107,27 +206,9 @@ type jsonItem struct {
 	jsonResult
 }
 
-// addItem adds a key to a page. The keys must come in order, and in the range that was asked for.
-func addItem(o *history.Operation, i *jsonItem, hasValues bool) error {
-	last := o.Page.After
-	if n := len(o.Page.Items); n > 0 {
-		last = o.Page.Items[n-1].Key
-	}
-	if i.Key <= last || !strings.HasPrefix(i.Key, o.Page.Prefix) {
-		return contradiction(o, fmt.Sprintf("it has %q behind %q", i.Key, last))
-	}
-	o.Page.Items = append(o.Page.Items, history.Item{
-		Key:      i.Key,
-		ETag:     i.ETag,
-		Value:    Unpad(i.value()),
-		HasValue: hasValues,
-	})
-	return nil
-}
-
 // readPage asks for a page, and returns where the next one begins.
-func (c *SeveralKeys) readPage(o *history.Operation, query url.Values, hasValues bool) (next string, err error) {
-	r := c.send(o, "/v1/kv", query, nil)
+func (c *SeveralKeys) readPage(o *history.Operation, q *listQuery) (next string, err error) {
+	r := c.send(o, "/v1/kv", q.values(), nil)
 	var unexpected bool
 	if o.Outcome, o.Detail, unexpected = r.outcome(false); unexpected {
 		return "", contradiction(o, o.Detail)
@@ -137,15 +218,27 @@ func (c *SeveralKeys) readPage(o *history.Operation, query url.Values, hasValues
 	}
 
 	var page struct {
-		Items []jsonItem `json:"items"`
-		Next  string     `json:"next"`
+		Items          []jsonItem `json:"items"`
+		CommonPrefixes []string   `json:"common_prefixes"`
+		Next           string     `json:"next"`
+		Snapshot       bool       `json:"snapshot"`
 	}
 	if err := json.Unmarshal(r.body, &page); err != nil {
 		return "", contradiction(o, err.Error())
 	}
+	if q.wantsSnapshots && !page.Snapshot {
+		return "", contradiction(o, "the page is no snapshot")
+	}
+	o.Page.IsSnapshot = page.Snapshot
 
 	for i := range page.Items {
-		if err := addItem(o, &page.Items[i], hasValues); err != nil {
+		item := &page.Items[i]
+		if err := q.addItem(o, item.Key, item.ETag, item.value()); err != nil {
+			return "", err
+		}
+	}
+	for _, prefix := range page.CommonPrefixes {
+		if err := q.addCommonPrefix(o, prefix); err != nil {
 			return "", err
 		}
 	}
@@ -153,8 +246,8 @@ func (c *SeveralKeys) readPage(o *history.Operation, query url.Values, hasValues
 }
 
 // readStream asks for all keys, and returns where to continue after a broken stream.
-func (c *SeveralKeys) readStream(o *history.Operation, query url.Values, hasValues bool) (next string, err error) {
-	r := c.send(o, "/v1/kv", query, nil, "Accept", "application/x-ndjson")
+func (c *SeveralKeys) readStream(o *history.Operation, q *listQuery) (next string, err error) {
+	r := c.send(o, "/v1/kv", q.values(), nil, "Accept", "application/x-ndjson")
 	var unexpected bool
 	if o.Outcome, o.Detail, unexpected = r.outcome(false); unexpected {
 		return "", contradiction(o, o.Detail)
@@ -163,18 +256,23 @@ func (c *SeveralKeys) readStream(o *history.Operation, query url.Values, hasValu
 		return "", nil
 	}
 
-	for d := json.NewDecoder(strings.NewReader(string(r.body))); d.More(); {
+	o.Page.IsStream = true
+	for d := json.NewDecoder(bytes.NewReader(r.body)); d.More(); {
 		var line struct {
 			jsonItem
-			End   bool        `json:"end"`
-			Error *jsonResult `json:"error"`
-			Next  string      `json:"next"`
+			CommonPrefix string      `json:"common_prefix"`
+			End          bool        `json:"end"`
+			Snapshot     bool        `json:"snapshot"`
+			Error        *jsonResult `json:"error"`
+			Next         string      `json:"next"`
 		}
 		err := d.Decode(&line)
 		switch {
 		case err != nil:
 			return "", contradiction(o, err.Error())
 		case line.End:
+			o.Page.IsSnapshot = line.Snapshot
+			o.Page.IsStream = !line.Snapshot
 			return "", nil
 		case line.Error != nil && line.Next == "":
 			o.Outcome = history.NotApplied
@@ -182,8 +280,12 @@ func (c *SeveralKeys) readStream(o *history.Operation, query url.Values, hasValu
 			return "", nil
 		case line.Error != nil:
 			return line.Next, nil
+		case line.CommonPrefix != "":
+			err = q.addCommonPrefix(o, line.CommonPrefix)
+		default:
+			err = q.addItem(o, line.Key, line.ETag, line.value())
 		}
-		if err := addItem(o, &line.jsonItem, hasValues); err != nil {
+		if err != nil {
 			return "", err
 		}
 	}

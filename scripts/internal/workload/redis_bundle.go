@@ -14,11 +14,12 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// bundle is the prefix of a few keys that the Redis clients mix in their pipelines. The keys are one unit of package
-// history, which can therefore tell whether commands on different keys took effect in order. They have no TTLs.
+// bundle is the prefix of a few keys that the Redis clients mix in their pipelines, and that listers write and list. The
+// keys are one unit of package history, which can therefore tell whether commands on different keys took effect in
+// order. They have no TTLs.
 //
-// Bundles sort before all other keys of the workload, where only the last lists reach them. A list reads each key of a
-// bundle at a different moment, so lists that wait for a failover would multiply the time of the check.
+// Bundles sort before the sets of keys, where only snapshots and the last lists reach them. Any other list reads each
+// key of a bundle at a different moment, so lists that wait for a failover would multiply the time of the check.
 type bundle string
 
 // bundleLifetime is short, so that few writes of unknown outcome meet in one bundle.
@@ -54,6 +55,10 @@ func (c *redisClient) useBundle(ctx context.Context) error {
 	m := c.nodeOf(keys[0])
 	if conn, _ := c.connect(m); conn == nil || c.lacksOrder(m) {
 		return nil
+	}
+
+	if c.w.hasSnapshots() && !usesClusterPort(c.Number) && c.Random.IntN(6) == 0 {
+		return c.exchange(m, []redisCommand{keysCommand(b)})
 	}
 
 	mayCombine := hasOneSlot || !usesClusterPort(c.Number)
@@ -183,6 +188,23 @@ func countingCommand(b bundle, name string, t *history.Transaction) redisCommand
 		return r.Type == ':' && err == nil
 	}
 	return redisCommand{Operation: transaction(b.unit(), t), words: append([]string{name}, t.Counted...), note: note}
+}
+
+// keysCommand returns a KEYS for the keys of a bundle.
+func keysCommand(b bundle) redisCommand {
+	note := func(o *history.Operation, r redistest.Reply) bool {
+		seen := map[string]bool{}
+		for _, key := range r.Items {
+			if seen[key.Text] || !o.Page.Covers(key.Text) {
+				return false
+			}
+			seen[key.Text] = true
+			o.Page.Items = append(o.Page.Items, history.Item{Key: key.Text})
+		}
+		return r.Type == '*' && !r.IsNull
+	}
+	list := history.Operation{Kind: history.List, Page: &history.Page{Prefix: string(b), IsSnapshot: true}}
+	return redisCommand{Operation: list, words: []string{"KEYS", string(b) + "*"}, note: note}
 }
 
 // plannedError is the text with which a script fails after its writes.

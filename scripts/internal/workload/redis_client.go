@@ -25,6 +25,7 @@ type redisClient struct {
 	conns     map[*cluster.Member]*redistest.Conn
 	moved     map[string]*cluster.Member // by history.TagOf: the node that MOVED has named
 	pipelines int                        // the last history.Operation.Pipeline
+	database  int                        // each connection selects this database
 	// isInDoubt marks the units with a write of unknown outcome. The client only reads them from then on, because
 	// each such write may double the time of the check.
 	isInDoubt map[string]bool
@@ -285,6 +286,12 @@ func (c *redisClient) connect(m *cluster.Member) (*redistest.Conn, error) {
 	if r, err := conn.Do("HELLO", strconv.Itoa(protocol)); err != nil || r.Code() != "" {
 		raw.Close()
 		return nil, cmp.Or(err, fmt.Errorf("HELLO: %s", r))
+	}
+	if c.database != 0 {
+		if r, err := conn.Do("SELECT", strconv.Itoa(c.database)); err != nil || r.Code() != "" {
+			raw.Close()
+			return nil, cmp.Or(err, fmt.Errorf("SELECT: %s", r))
+		}
 	}
 	c.conns[m] = conn
 	return conn, nil

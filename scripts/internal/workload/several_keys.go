@@ -16,6 +16,9 @@ type KeySet struct {
 	Scope  string // see Workload.Scope
 	Prefix string // all keys of the set begin with Prefix
 	Keys   []string
+
+	HasSnapshots bool   // see Workload.HasSnapshots
+	bundle       bundle // the bundle that spans partitions; only snapshots list it, so it is empty without them
 }
 
 // groupsPerSet is the number of groups of keys for transactions, in each set.

@@ -159,12 +159,23 @@ func TestLists(t *testing.T) {
 	for name, test := range map[string]struct {
 		pages []string
 		lines bool
+		query listQuery
 		want  string // the operations, or the error
 	}{
 		"pages": {pages: []string{`{"items":[{"key":"k-1","etag":"x","value":"v"}],"next":"k-1"}`, `{"items":[{"key":"k-2","etag":"y","value":"v"}]}`},
 			want: `list "" after "" to "k-1" -> k-1=v, list "" after "k-1" to "" -> k-2=v`},
 		"not in order":   {pages: []string{`{"items":[{"key":"k-2","etag":"x"},{"key":"k-1","etag":"y"}]}`}, want: `it has "k-1" behind "k-2"`},
 		"next goes back": {pages: []string{`{"items":[{"key":"k-2","etag":"x"}],"next":"k-2"}`, `{"items":[],"next":"k-1"}`}, want: `next is "k-1"`},
+		"reverse pages": {
+			query: listQuery{isReverse: true, delimiter: "/"},
+			pages: []string{`{"items":[{"key":"c","value":"v"}],"common_prefixes":["b/"],"next":"b/"}`, `{"items":[{"key":"a","value":"v"}]}`},
+			want:  `from "b/" before "" with delimiter "/" -> c=v b/..., list "" after "" to "" from "" before "b/" with delimiter "/" -> a=v`,
+		},
+		"not in reverse order":    {query: listQuery{isReverse: true}, pages: []string{`{"items":[{"key":"a"},{"key":"b"}]}`}, want: `"b" behind "a"`},
+		"the bound is listed":     {query: listQuery{before: "a"}, pages: []string{`{"items":[{"key":"a"}]}`}, want: "not asked for"},
+		"a key is not summarized": {query: listQuery{delimiter: "/"}, pages: []string{`{"items":[{"key":"a/b"}]}`}, want: "not asked for"},
+		"a key follows next":      {pages: []string{`{"items":[{"key":"b"}],"next":"a"}`}, want: "the page goes on"},
+		"no snapshot":             {query: listQuery{wantsSnapshots: true}, pages: []string{`{"items":[]}`}, want: "no snapshot"},
 		"stream": {
 			lines: true,
 			pages: []string{`{"key":"k-1","etag":"x","value":"v"}` + "\n" + `{"end":true}`},
@@ -188,7 +199,11 @@ func TestLists(t *testing.T) {
 				next++
 			})
 
-			err := c.listPages(listQuery{isStream: test.lines, hasValues: true, pages: 9})
+			q := test.query
+			q.isStream = test.lines
+			q.hasValues = true
+			q.pages = 9
+			err := c.listPages(q)
 			var got []string
 			for _, o := range *recorded {
 				got = append(got, o.String())

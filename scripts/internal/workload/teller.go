@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -187,19 +186,4 @@ func readInBatches(ctx context.Context, c *client.Client, keys []string) (ledger
 		}
 	}
 	return parseState(values)
-}
-
-// withoutLedger removes the keys of the ledger from all lists, because the history lacks their writes.
-func withoutLedger(operations []history.Operation) []history.Operation {
-	operations = slices.Clone(operations)
-	for i := range operations {
-		if o := &operations[i]; o.Page != nil && o.Page.Prefix == "" {
-			page := *o.Page
-			page.Items = slices.DeleteFunc(slices.Clone(page.Items), func(item history.Item) bool {
-				return strings.HasPrefix(item.Key, ledger.Prefix)
-			})
-			o.Page = &page
-		}
-	}
-	return operations
 }

@@ -43,6 +43,9 @@ type Workload struct {
 	LacksOrder func(*cluster.Member) bool
 	// LacksExactWatch reports whether a WATCH may miss that a key was set and deleted. Nil: no WATCH does.
 	LacksExactWatch func() bool
+	// HasSnapshots reports whether every node certainly has cluster version 6, so that each page of a list must be a
+	// snapshot without expired values. Nil: a page is checked as a snapshot only if its response claims to be one.
+	HasSnapshots func() bool
 	// KeyLifetime is how long a set of keys is in use. The default is keySetLifetime.
 	KeyLifetime time.Duration
 	HasLongTTLs bool // see Session.HasLongTTLs
@@ -54,8 +57,11 @@ type Workload struct {
 	Certificates *certs.Store
 	Token        *client.Token
 	Retries      atomic.Int64 // writes that were retried and got a response
+	Checked      ListChecks
 	values       atomic.Int64
 }
+
+func (w *Workload) hasSnapshots() bool { return w.HasSnapshots != nil && w.HasSnapshots() }
 
 // keys returns the keys in use at a time of the run. The keys change regularly, because
 // the checker needs short histories. At the end, clients read the old keys again.
@@ -66,6 +72,10 @@ func (w *Workload) keys(at time.Duration) KeySet {
 	out := KeySet{Scope: w.Scope, Prefix: fmt.Sprintf("%s-%d-", w.Prefix, at/cmp.Or(w.KeyLifetime, keySetLifetime))}
 	for i := range w.Keys {
 		out.Keys = append(out.Keys, out.Prefix+strconv.Itoa(i))
+	}
+	if w.hasSnapshots() {
+		out.HasSnapshots = true
+		out.bundle = w.bundle(false)
 	}
 	return out
 }
