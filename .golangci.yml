@@ -259,6 +259,7 @@ linters:
             - "**/partition/*.go"
             - "**/dataplane/internal/kv/codec/*.go"
             - "**/dataplane/internal/kv/entry/*.go"
+            - "**/dataplane/internal/kv/keyrange/*.go"
             - "**/dataplane/internal/replication/hold/*.go"
             - "**/dataplane/internal/replication/replica/*.go"
             - "**/dataplane/internal/replication/{routing,twophase}/*.go"

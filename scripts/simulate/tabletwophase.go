@@ -52,7 +52,7 @@ var twoPhaseRules = []rule{
 	{"X3 an Inspect ignores locks", violation.WrongResult, []edit{{replicaDir + "admission.go",
 		"isBlocked := r.isBlocked(op)", "isBlocked := r.isBlocked(op) && op.Action != Inspect"}}},
 	{"X3 the sweep ignores locks", violation.TornTransaction | violation.WrongResult, []edit{{replicaDir + "expiry.go",
-		"if r.transactions.locks.isLocked(key) {", "if false && r.transactions.locks.isLocked(key) {"}}},
+		"if r.transactions.locks.isLocked(key) || ", "if "}}},
 	{"X4 the first result of an Idempotency-Key commits the retry", violation.Duplicate | violation.TornTransaction,
 		[]edit{{replicaDir + "admission.go",
 			"\tcase op.Action.IsTwoPhase():\n\t\tr.respond(", "\tcase false:\n\t\tr.respond("}}},

@@ -70,9 +70,20 @@ func (l *Lock) Writes(b Branch) []Entry {
 	return byBranch[b]
 }
 
+// PendingWrites yields the writes of both branches.
+func (l *Lock) PendingWrites(yield func(*Entry) bool) {
+	for _, writes := range [2][]Entry{l.Then, l.Else} {
+		for i := range writes {
+			if !yield(&writes[i]) {
+				return
+			}
+		}
+	}
+}
+
 // WrittenKeys returns the keys that either branch writes, sorted.
 func (l *Lock) WrittenKeys() (keys [][]byte) {
-	for _, w := range slices.Concat(l.Then, l.Else) {
+	for w := range l.PendingWrites {
 		keys = append(keys, w.Key)
 	}
 	slices.SortFunc(keys, bytes.Compare)
@@ -146,6 +157,19 @@ func (u *Unfinished) Apply(e *Entry) {
 	default: // a Finish removes a lock, and a Forget removes a commit record
 		delete(*u, s.ID)
 	}
+}
+
+// Locks returns the locks, in no particular order.
+func (u Unfinished) Locks() (locks []*Entry) {
+	if len(u) == 0 { // a list asks every partition, and even an empty map is slow to iterate
+		return nil
+	}
+	for _, e := range u {
+		if e.Kind == Prepare {
+			locks = append(locks, e)
+		}
+	}
+	return locks
 }
 
 // Entries returns the locks and commit records in the order of the log.

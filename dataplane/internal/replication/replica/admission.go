@@ -12,9 +12,10 @@ import (
 // A primary cannot run every operation when it arrives: the takeover may be unfinished, a transaction may have locked
 // the key, or the log may have no room. One function, admit, decides whether an operation runs, waits or is rejected.
 //
-// An operation waits in one of two queues. The lockQueue is for keys that a lock or a turn reserves, because the
-// operation could otherwise see half of a transaction (X3). The main queue is for every other obstacle. A waiting
-// operation has logged nothing, and starts again from the top of admit, so the order of a queue affects only fairness.
+// An operation waits in one of two queues. The lockQueue is for keys that a lock, a turn or a list reserves, because the
+// operation could otherwise see half of a transaction (X3), or tear the list (S4). The main queue is for every other
+// obstacle. A waiting operation has logged nothing, and starts again from the top of admit, so the order of a queue
+// affects only fairness.
 //
 // The order of the steps in admit does matter, because senders retry on the strength of a rejection. The primary looks
 // up the request ID and the Idempotency-Key before the condition, or the retry of a successful "create if absent" would
@@ -98,6 +99,8 @@ func (r *replica) admit(op *Operation) admission {
 	case op.Action == Resolve:
 		r.resolve(op)
 		return admitted
+	case op.Action == Finish && r.isHeld(op):
+		return waitsForKeys
 	case op.Action == Finish || op.Action == Forget:
 		r.endTransaction(op)
 		return admitted
@@ -120,6 +123,8 @@ func (r *replica) admit(op *Operation) admission {
 	reservesKeys := op.Action == Prepare || op.Action.BeginsTurn()
 	wouldOvertake := reservesKeys && hasKeyOf(r.lockQueue.keys, op) && !r.turns.isHeldBy(op)
 	switch {
+	case r.isHeld(op): // a list waits only for commits, so even a Prepare that must not wait for a lock may wait for it (S4)
+		return waitsForKeys
 	case isBlocked || wouldOvertake:
 		if op.Action == TryTurn || (op.Action == Prepare && !op.Part.MayWait) {
 			return r.reject(op, Aborted)

@@ -154,9 +154,9 @@ func (r *replica) sweepExpired(limit int) int {
 	return len(keys)
 }
 
-// sweepKey deletes a key's value if it has expired. It leaves a locked key to a later sweep.
+// sweepKey deletes a key's value if it has expired. It leaves a locked or held key to a later sweep.
 func (r *replica) sweepKey(key []byte) {
-	if r.transactions.locks.isLocked(key) {
+	if r.transactions.locks.isLocked(key) || r.rangeHolds.holdsKey(key) {
 		r.transactions.locks.deferExpiry(key)
 		return
 	}

@@ -17,6 +17,9 @@ import (
 // cannot commit its no-op entry is stranded. The backup then includes that primary's unapplied entries (its tail),
 // because they may be the last copy of acknowledged writes (B4).
 
+// A list holds only the writes to its own keys, and does so before they are logged (see range_hold.go). Both kinds of
+// hold are confirmed by the same Resume, and neither excludes the other.
+
 // Point is the state of a partition at one point in time.
 type Point struct {
 	Lineage  uint32
@@ -25,7 +28,7 @@ type Point struct {
 	Now      entry.LoggedTime // the partition's logged time at that point
 }
 
-// HoldResult is the result of ExecutorGroup.Hold or ExecutorGroup.Resume.
+// HoldResult is the result of a step of a hold.
 type HoldResult uint8
 
 // Any result other than Held invalidates the points of all partitions.
@@ -35,6 +38,10 @@ const (
 	HoldOver
 	HoldNoLease
 	Held
+	HoldDraining
+
+	// LastHoldResult is the highest HoldResult.
+	LastHoldResult = HoldDraining
 )
 
 var holdResultNames = [...]string{
@@ -43,12 +50,13 @@ var holdResultNames = [...]string{
 	HoldOver:       "the hold ended early, by its time limit or a change of the primary",
 	HoldNoLease:    "the primary has no lease",
 	Held:           "held",
+	HoldDraining:   "earlier writes of the keys have not committed in time",
 }
 
 // String returns the reason for a rejection.
 func (h HoldResult) String() string { return holdResultNames[h] }
 
-// hold records that a primary has suspended its commits for a backup. The zero value means that it has not.
+// hold records that a primary has suspended some or all of its writes. The zero value means that it has not.
 type hold struct {
 	id    uint64
 	since Time
@@ -56,6 +64,8 @@ type hold struct {
 }
 
 func (h hold) isActive() bool { return h != hold{} }
+
+func (h hold) hasExpired(now Time) bool { return h.isActive() && now.Sub(h.since) >= h.limit }
 
 // Tail returns the unapplied entries of a stranded primary, up to its no-op entry. The previous primary may have
 // acknowledged them. For any other replica, Tail returns nil.
@@ -101,8 +111,8 @@ func (g *ExecutorGroup) Hold(now Time, id uint64, p partition.ID, limit time.Dur
 	return Point{Lineage: r.lineage, Position: applied, Hash: r.state.Hash(), Now: r.loggedNow()}, Held
 }
 
-// Resume ends a hold. Held means that no primary has committed an entry of the partition since Hold (B2). The
-// host must read the clock after the request has arrived.
+// Resume ends a hold of either kind. Held means that no primary has committed a held entry of the partition since the
+// hold reported its point (B2). The host must read the clock after the request has arrived.
 func (g *ExecutorGroup) Resume(now Time, id uint64, p partition.ID) HoldResult {
 	g.advanceClock(now)
 	r := g.replicas[p]
@@ -113,6 +123,9 @@ func (g *ExecutorGroup) Resume(now Time, id uint64, p partition.ID) HoldResult {
 	result := Held
 	if !r.hasLease() {
 		result = HoldNoLease
+	}
+	if r.endRangeHolds(func(h rangeHold) bool { return h.id == id }) {
+		return result
 	}
 	if !r.hold.isActive() || r.hold.id != id {
 		return HoldOver

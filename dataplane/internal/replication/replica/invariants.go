@@ -75,6 +75,7 @@ func (r *replica) assertMayCreate(e *entry.Entry) {
 	}
 
 	invariant.Assert(r.role >= Committing, "only a primary that has compared the logs creates entries (T1)", r)
+	invariant.Assert(!r.rangeHolds.holdsEntry(e), "a primary logs nothing that a list holds (S4)", r)
 	if step := e.Step(); step != nil {
 		r.assertMayLogStep(e, step)
 	}

@@ -73,6 +73,21 @@ func (v *View) MayBeLocked(key []byte) bool {
 	return v.lockedKeys != nil && !v.lockedKeys.AllClean() && !v.lockedKeys.IsClean(key)
 }
 
+// MayList reports whether a list of all keys may begin: at a serving primary, or at a secondary with a grant that has
+// applied all writes. The list then takes the steps of a read.
+//
+// A snapshot also needs the locks. A secondary that has not applied a committed Prepare lacks its lock, although no key
+// is dirty, so a secondary with any lock leaves a snapshot to the primary (S2).
+func (v *View) MayList(isSnapshot bool) bool {
+	if v == nil || v.Serving {
+		return v != nil
+	}
+	if v.GrantUntil() == NoTime || !v.DirtyKeys.AllClean() {
+		return false
+	}
+	return !isSnapshot || v.lockedKeys == nil || v.lockedKeys.AllClean()
+}
+
 // MayReadClean reports whether a secondary may return a value as a linearizable result (R1). The
 // reader takes these steps, in this order:
 //

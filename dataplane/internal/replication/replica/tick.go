@@ -190,8 +190,10 @@ func (r *replica) dueAt() Time {
 // any tick. Only a replica in a steady state is quiescent: all of its operations, messages and changes have ended.
 func (r *replica) quiescentUntil() Time {
 	switch {
-	case r.hasWaitingOperations() || r.promises.release.pending || r.hold.isActive() || r.isAvoidingFull():
+	case r.hasWaitingOperations() || r.promises.release.pending || r.isAvoidingFull():
 		return NoTime // a tick may have to end a wait, or to resend a release
+	case r.hold.isActive() || len(r.rangeHolds) > 0:
+		return NoTime // a tick may have to end a hold
 	case r.isMarked() || r.unverified:
 		return NoTime // the status must keep reporting that the data is corrupt or may be incomplete
 	case r.role == Idle && !r.hasCopy():

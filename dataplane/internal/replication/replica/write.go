@@ -39,7 +39,7 @@ func (r *replica) evaluate(op *Operation, ef *effect) (err error) {
 			return err
 		}
 		if ef.exists && r.isExpired(ef.current) {
-			if r.role != Serving || r.isCommitStalled() {
+			if r.role != Serving || r.isCommitStalled() || r.rangeHolds.holdsKey(key) {
 				return errExpiryStalled
 			}
 			ef.current = entry.Version{Sequence: r.deleteExpired(key).Sequence}
