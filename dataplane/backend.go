@@ -5,17 +5,15 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/watchfeed"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
-	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -48,6 +46,7 @@ type router struct {
 	servingView
 	replicas  *localReplicas
 	links     *peer.Links
+	captures  *capture.Server
 	listSlots chan struct{} // limits the pages of keys that are built at once; more would only slow each other down
 }
 
@@ -120,78 +119,6 @@ func (r *router) ReadStale(ctx context.Context, op *replica.Operation) (resp rep
 
 	return resp, ok && r.Fenced() == nil &&
 		!r.cluster.mayBeClosed(op.Partition, r.replicas.published.Epoch(op.Partition))
-}
-
-func (r *router) List(
-	ctx context.Context, node partition.NodeID, q *listing.Query, partitions []partition.ID,
-) (listing.Page, []partition.ID) {
-	if node == r.scope.id {
-		return r.listLocal(ctx, q, partitions)
-	}
-
-	// The other node cannot tell the list of a restore from that of a client whose node has missed the restore's
-	// beginning. Like an operation, a list therefore accepts only the lineages of this node's map.
-	withOffsets := *q
-	withOffsets.Offsets = true
-	page, unserved := r.links.List(ctx, node, &withOffsets, partitions)
-
-	m := r.cluster.Map()
-	for _, at := range page.Offsets {
-		hasLineage := at.Lineage != 0 // a replica serves stale lists before it has a configuration
-		if known, isPlaced := m.Partition(at.Partition); hasLineage && isPlaced && known.Lineage != at.Lineage {
-			return listing.Page{}, partitions
-		}
-	}
-	if !q.Offsets {
-		page.Offsets = nil
-	}
-	return page, unserved
-}
-
-// listLocal returns a page of keys from the partitions that this node's replicas can serve, and the partitions
-// that they cannot serve. ctx must have a deadline.
-func (r *router) listLocal(
-	ctx context.Context, q *listing.Query, partitions []partition.ID,
-) (listing.Page, []partition.ID) {
-	if !r.scope.isRunning() {
-		return listing.Page{}, partitions
-	}
-
-	page, unserved, err := r.listFromCache(ctx, q, partitions)
-	if errors.Is(err, storage.ErrCold) {
-		// The page requires the disk. If the queue does not run the read in time, err remains ErrCold.
-		deadline, _ := ctx.Deadline()
-		queue := r.replicas.cold.Lists
-		if q.IsKey {
-			queue = r.replicas.cold.Keys
-		}
-		queue.Do(ctx.Done(), time.Until(deadline), func() {
-			page, unserved, err = r.replicas.published.List(storage.ForList, q, partitions, r.scope.now)
-		})
-	}
-	if err != nil || r.Fenced() != nil {
-		return listing.Page{}, partitions
-	}
-
-	// The node that has admitted the list may be cut off from the coordinators, and not know of a switch.
-	mayBeClosed := func(id partition.ID) bool { return r.cluster.mayBeClosed(id, r.replicas.published.Epoch(id)) }
-	if slices.ContainsFunc(partitions, mayBeClosed) {
-		return listing.Page{}, partitions
-	}
-	return page, unserved
-}
-
-// listFromCache builds a page of keys without reading from the disk, or fails with storage.ErrCold.
-func (r *router) listFromCache(
-	ctx context.Context, q *listing.Query, partitions []partition.ID,
-) (listing.Page, []partition.ID, error) {
-	select {
-	case r.listSlots <- struct{}{}:
-		defer func() { <-r.listSlots }()
-		return r.replicas.published.List(storage.CacheOnly, q, partitions, r.scope.now)
-	case <-ctx.Done():
-		return listing.Page{}, nil, ctx.Err()
-	}
 }
 
 // requestIDs numbers the requests that this incarnation of the node receives, and tracks the lowest number that is

@@ -174,7 +174,7 @@ func TestCountAndPagesOfSomePartitions(t *testing.T) {
 
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
-			if got, _, err := listing.Count(ctx, c.node(at).backend, ids, false); err != nil || got[0] != int64(len(all)) {
+			if got, _, err := listing.Count(ctx, c.node(at).backend, listing.Query{}, ids); err != nil || got[0] != int64(len(all)) {
 				t.Errorf("count of %v at %s: got %d, %v, want %d", ids, at, got, err, len(all))
 			}
 
@@ -209,7 +209,7 @@ func TestCountAndPagesOfSomePartitions(t *testing.T) {
 		c.stop(failed)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if got, _, err := listing.Count(ctx, c.node(at).backend, []partition.ID{0, 1}, false); err == nil || got[0] != 0 {
+		if got, _, err := listing.Count(ctx, c.node(at).backend, listing.Query{}, []partition.ID{0, 1}); err == nil || got[0] != 0 {
 			t.Errorf("count without a primary: got %d, %v, want an error", got, err)
 		}
 

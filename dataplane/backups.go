@@ -148,7 +148,40 @@ func (n captureNode) Forward(
 
 func (n captureNode) LongestRoundTrip() time.Duration { return n.cluster.clock.LongestRoundTrip() }
 
-func (n captureNode) Hold(q *hold.Request) []hold.Reply { return n.replicas.executors.Hold(q) }
+// Hold implements capture.Node.
+func (n captureNode) Hold(q *hold.Request) []hold.Reply {
+	replies := n.replicas.executors.Hold(q)
+	if !hold.IsDraining(replies) {
+		return replies
+	}
+
+	ctx, cancel := context.WithTimeout(n.scope.ctx, q.Timeout())
+	defer cancel()
+	for i, id := range q.Partitions {
+		n.awaitApplied(ctx, id, replies[i].Point.Position.Sequence)
+	}
+
+	repeated := *q
+	repeated.IsRepeated = true
+	return n.replicas.executors.Hold(&repeated)
+}
+
+// awaitApplied waits until this node's replica has applied a sequence, or ctx is done.
+func (n captureNode) awaitApplied(ctx context.Context, id partition.ID, sequence uint64) {
+	for {
+		changed := n.replicas.history.Changed()
+		if !n.replicas.published.IsBehind(id, sequence) {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (n captureNode) ObserveListHold(d time.Duration) { n.scope.metrics.ListHolds.Observe(d.Seconds()) }
 
 func (n captureNode) Tail(id partition.ID) []*entry.Entry { return n.replicas.executors.Tail(id) }
 

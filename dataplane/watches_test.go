@@ -234,7 +234,9 @@ func TestWatchedKeyExpiresOnTime(t *testing.T) {
 			write(http.MethodPatch, "shortened-"+string(id)+"?ttl=1s")
 		}
 		waits.Wait()
-		if _, body := c.request(c.node("n1"), http.MethodGet, "/v1/kv?limit=1", nil); !strings.Contains(body, "other-") {
+
+		// Only a stale list shows expired values.
+		if _, body := c.request(c.node("n1"), http.MethodGet, "/v1/kv?limit=1&consistency=stale", nil); !strings.Contains(body, "other-") {
 			t.Errorf("the sweep is not behind: the list is %s", body)
 		}
 	})

@@ -70,31 +70,30 @@ func (w *world) findPointInTime(done func(error)) {
 		return
 	}
 
-	var commitsBefore uint64
 	id := w.random.Uint64()
 	attempt, requests := hold.Begin(id, p.currentMap)
-	var send func([]hold.Request)
-	send = func(requests []hold.Request) {
-		for _, q := range requests {
-			p.askToHold(q, func(replies []hold.Reply, err error) { send(attempt.Reply(q, replies, err)) })
-		}
-		if !attempt.IsDone() {
-			return
-		}
-
-		points, err := attempt.Result()
-		w.logf("%s ends a hold: %v, error %v", n.id, points, err)
-		if err == nil {
-			moment := w.checkPointInTime(id, points, commitsBefore)
-			w.checkBackup(id, points, attempt.Decisions(), moment)
-		}
-		done(err)
-	}
-
 	p.later(0, func() { // a paused initiator begins later, with its old map
-		commitsBefore = w.coverage[entriesCommitted]
-		send(requests)
+		commitsBefore := w.coverage[entriesCommitted]
+		p.runAttempt(attempt, requests, func() {
+			points, err := attempt.Result()
+			w.logf("%s ends a hold: %v, error %v", n.id, points, err)
+			if err == nil {
+				moment := w.checkPointInTime(id, points, commitsBefore)
+				w.checkBackup(id, points, attempt.Decisions(), moment)
+			}
+			done(err)
+		})
 	})
+}
+
+// runAttempt sends the requests of an attempt, and those that follow from the replies. It calls done at the end.
+func (p *process) runAttempt(attempt *hold.Attempt, requests []hold.Request, done func()) {
+	for _, q := range requests {
+		p.askToHold(q, func(replies []hold.Reply, err error) { p.runAttempt(attempt, attempt.Reply(q, replies, err), done) })
+	}
+	if attempt.IsDone() {
+		done()
+	}
 }
 
 // askToHold sends a request, and calls reply once: with the replies, or after the timeout.
@@ -133,10 +132,17 @@ func (p *process) askToHold(q hold.Request, reply func([]hold.Reply, error)) {
 			return
 		}
 		other := w.nodes[to].process
-		other.later(delay, func() {
+		var handle func()
+		handle = func() {
 			replies := other.handleHold(&q)
+			if hold.IsDraining(replies) { // the limit of the hold ends this loop
+				q.IsRepeated = true
+				other.later(w.between(time.Millisecond, 5*time.Millisecond), handle)
+				return
+			}
 			carry(to, p.n.index, func() { p.later(0, func() { replyOnce(replies, nil) }) })
-		})
+		}
+		other.later(delay, handle)
 	})
 }
 
@@ -148,7 +154,7 @@ func (p *process) handleHold(q *hold.Request) []hold.Reply {
 	for i, id := range q.Partitions {
 		p.group(id).input(func(g *replica.ExecutorGroup, now replica.Time) {
 			replies[i] = q.Reply(g, now, id, hashEntry)
-			if tail := g.Tail(id); tail != nil && !q.IsResume {
+			if tail := g.Tail(id); tail != nil && !q.IsResume && q.Scope == nil {
 				w.tails[heldPartition{q.ID, id}] = tail
 			}
 		})

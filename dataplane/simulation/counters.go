@@ -211,6 +211,13 @@ const (
 	outagesNotSkipped
 	listsMade
 	secondaryLists
+	listHolds
+	listLocksCommitted
+	listWritesUndone
+	listSnapshotsContinued
+	listSnapshotsLost
+	expiredValuesOmitted
+	overdueValuesListed
 	transactionsApplied
 	transactionsDecided
 	absencesChecked

@@ -41,6 +41,7 @@ func (w *world) checkFinalState() {
 	w.checkTransactionsEnded()
 	w.reference.checkComplete()
 	w.checkBackupProbe()
+	w.checkListProbe()
 	w.checkFullyReplicated()
 	w.checkSettingsFollowed()
 	w.checkCorruptRemoved()

@@ -254,6 +254,7 @@ func (p *process) flushOne() {
 	}
 
 	p.checkUnfinished(state)
+	state.beginFlush()
 	image := state.clone(nil)
 	d := p.n.disk
 	n := p.n

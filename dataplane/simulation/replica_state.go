@@ -31,6 +31,9 @@ type replicaState struct {
 	history     *history.History // the recent entries that watches read; nil without an owner
 	isRetaining bool             // applied entries are added to retained
 	retained    entry.Run        // the entries that are kept so that a missing replica needs no snapshot
+
+	// These fields stand for the memtable, as in history.Recent. They stay empty without an owner.
+	unflushed, replaced []*entry.Entry
 }
 
 type storedValue struct {
@@ -80,6 +83,7 @@ func (s *replicaState) clone(owner *process) *replicaState {
 		c.history = owner.watches.log.Begin(c.applied.Sequence)
 	}
 	c.isRetaining = false
+	c.beginFlush()
 
 	c.retained.Entries = slices.Clip(s.retained.Entries)
 	c.unfinished = maps.Clone(s.unfinished)
@@ -90,6 +94,34 @@ func (s *replicaState) clone(owner *process) *replicaState {
 		c.requests[i].results = append([]requestResult(nil), c.requests[i].results...)
 	}
 	return &c
+}
+
+// beginFlush forgets the entries that a list could undo.
+func (s *replicaState) beginFlush() {
+	s.unflushed = nil
+	s.replaced = nil
+}
+
+func (s *replicaState) recent() history.Recent {
+	return history.Recent{
+		Applied:  s.applied.Sequence,
+		LoggedAt: s.logged,
+		Locks:    s.unfinished.Locks(),
+		Entries:  s.unflushed,
+		Replaced: s.replaced,
+		History:  s.history,
+	}
+}
+
+// asEntry returns a write that restores a key's current value, or nil if there is none.
+func (s *replicaState) asEntry(key []byte) *entry.Entry {
+	v := s.find(key)
+	if v == nil {
+		return nil
+	}
+	e := &entry.Entry{Kind: entry.Put, Key: key, Value: v.value, Expires: v.version.Expires, Format: v.version.Format}
+	e.Sequence = v.version.Sequence
+	return e
 }
 
 func (s *replicaState) find(key []byte) *storedValue {
@@ -257,7 +289,13 @@ func (s *replicaState) apply(e *entry.Entry) {
 
 	s.hash = hashEntry(s.hash, e)
 	s.unfinished.Apply(e)
+	if s.owner != nil {
+		s.unflushed = append(s.unflushed, e)
+	}
 	for i := range e.WriteCount() {
+		if s.owner != nil {
+			s.replaced = append(s.replaced, s.asEntry(e.Write(i).Key))
+		}
 		s.write(e.Write(i))
 	}
 

@@ -70,6 +70,7 @@ func run(o Options, adjust func(w *world)) Result {
 	w := newWorld(o, adjust)
 	w.start()
 	defer w.stopWatchers()
+	defer w.stopListers()
 
 	end := instant(faultsEnd + w.recoveryPeriod + probeTime)
 	w.runAndCheck(end, w.checkFinalState)
@@ -124,6 +125,7 @@ func (w *world) start() {
 func (w *world) probe() {
 	w.notePausedLearners()
 	w.probeBackup(0)
+	w.probeList()
 	w.probeThrough(w.regularNodes())
 }
 

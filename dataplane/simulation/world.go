@@ -57,6 +57,8 @@ type recovery struct {
 	healedAt       instant
 	recoveryPeriod time.Duration // the time from healedAt to the final checks
 	backupErr      error         // the result of the last attempt of probeBackup
+	listErr        error         // the same for probeList
+	listers        []*lister
 
 	hasLastingFault bool // a final fault has been injected, which is never healed
 

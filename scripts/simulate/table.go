@@ -40,6 +40,7 @@ const (
 
 func allRules() []rule {
 	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, localReadRules, lateDuplicateRules,
+		listRules,
 		transactionWalkRules, coordinatorRules, slowNodeRules, clusterVersionRules, ownerRules, reportRules,
 		fenceRules, outageRules, lateRemovalRules, cloneRules, libraryWriteRules, storageRules, updateRules)
 }

@@ -27,7 +27,8 @@ type Counters struct {
 	ReplicasCorrupted   prometheus.Counter // the replicas that were quarantined
 	HashesEqual         prometheus.Counter
 	HashesDiffer        prometheus.Counter
-	Holds               prometheus.Histogram   // how long backups have held primaries, in seconds
+	Holds               prometheus.Histogram // how long backups have held primaries, in seconds
+	ListHolds           prometheus.Histogram
 	snapshots           *prometheus.CounterVec // the labels are direction and outcome
 
 	CoordinatorConnected *prometheus.GaugeVec // the label is the coordinator's address
@@ -94,6 +95,9 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 		Holds: r.Histogram("hold_seconds",
 			"How long backups have stopped the commits of primaries. Each primary counts.",
 			[]float64{0.002, 0.01, 0.05, 0.1, 0.25}),
+		ListHolds: r.Histogram("list_hold_seconds",
+			"How long this node has paused the writes to listed keys, so that lists and counts get a snapshot.",
+			[]float64{0.002, 0.01, 0.05, 0.25, 1}),
 
 		ColdQueueLength: r.Gauge("cold_queue_length",
 			"Requests that need the disk, and wait because --max-cold-reads others read from it."),

@@ -53,6 +53,7 @@ type Partition struct {
 	postponed    *flushBatch              // a failed flush that is to be retried
 	flushErr     error                    // why no flush is possible any more
 	file         *partitionfile.File      // nil until the first flush
+	emptyRanges  emptyRanges              // the ranges in which lists have recently found no key
 	retired      bool                     // the replica was dropped or replaced, and totalBytes excludes it
 }
 
@@ -286,6 +287,24 @@ func (p *Partition) Apply(entries []*entry.Entry) {
 
 // History returns the newest applied entries.
 func (p *Partition) History() *history.History { return p.history }
+
+// Recent returns how the replica has reached its current state.
+func (p *Partition) Recent() history.Recent {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return p.recentLocked()
+}
+
+func (p *Partition) recentLocked() history.Recent {
+	return history.Recent{
+		Applied:  p.applied.Sequence,
+		LoggedAt: p.loggedTime,
+		Locks:    p.unfinished.Locks(),
+		Entries:  p.mutable.log,
+		Replaced: p.mutable.replaced,
+		History:  p.history,
+	}
+}
 
 func (p *Partition) apply(entries []*entry.Entry) {
 	p.mu.Lock()

@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/keyrange"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
@@ -83,6 +84,25 @@ func samples() map[string][]byte {
 		"page with expiring": wire.AppendPage(nil, &listing.Page{
 			Databases: &database.Sizes{1, 300},
 			Expiring:  &database.Sizes{1: 200},
+		}, ids),
+		"list of a snapshot": wire.AppendListRequest(nil, &listing.Query{
+			Before:       key,
+			Reverse:      true,
+			OmitsExpired: true,
+			Age:          2,
+			IsProbe:      true,
+			Limit:        1,
+			MaxBytes:     1,
+			At: &listing.Cut{
+				Offsets:   []listing.PartitionOffset{{Partition: 3, Lineage: 4, Sequence: 5, ExpiredUpTo: 6}},
+				Exact:     &keyrange.Range{Start: []byte("a"), End: []byte("b")},
+				Committed: []entry.TransactionID{{Origin: 1, Incarnation: 2, IncarnationID: 3, Counter: 4}},
+			},
+		}, ids),
+		"page with changes": wire.AppendPage(nil, &listing.Page{
+			Offsets: []listing.PartitionOffset{{Partition: 3, Lineage: 4, Sequence: 5, ExpiredUpTo: 6}},
+			Changes: listing.Changes{Written: []byte("a"), Locked: []byte("b")},
+			Overdue: [][]byte{key},
 		}, ids),
 		"page with a count": wire.AppendPage(nil, &listing.Page{Count: 300}, ids),
 		"page": wire.AppendPage(nil, &listing.Page{
@@ -178,6 +198,7 @@ func samples() map[string][]byte {
 			replica.Voted, replica.Aborted, replica.Duplicate),
 		"numbers of holds": numbers(replica.HoldNotServing, replica.HoldBusy, replica.HoldOver,
 			replica.HoldNoLease, replica.Held),
+		"numbers of later holds": numbers(replica.HoldDraining),
 		"numbers of rejections": numbers(transaction.NotAnInteger, transaction.Overflow,
 			transaction.TooLarge, transaction.WrongType),
 		"numbers of turns": {

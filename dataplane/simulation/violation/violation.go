@@ -30,6 +30,7 @@ const (
 	Expiry                           // a value expires early or late, or logged time goes back
 	Fencing                          // two processes act as one node or owner, or a write passes a fence
 	Backup                           // a backup is not the state at one point in time
+	TornList                         // a list is not the state at one point in time
 	Watch                            // a watch misses, repeats or invents a change
 	CorruptCopy                      // a corrupt copy stays in use, or the evidence of its corruption is not durable
 	FalseCorruption                  // an intact copy is treated as corrupt
@@ -60,6 +61,7 @@ var codes = map[Kind]string{
 	Expiry:          "expiry",
 	Fencing:         "fencing",
 	Backup:          "backup",
+	TornList:        "torn-list",
 	Watch:           "watch",
 	CorruptCopy:     "corrupt-copy",
 	FalseCorruption: "false-corruption",

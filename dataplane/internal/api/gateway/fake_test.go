@@ -3,6 +3,7 @@ package gateway
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -21,6 +22,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/keyrange"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -204,6 +206,14 @@ func (f *fakeBackend) List(_ context.Context, node partition.NodeID, q *listing.
 	return f.page(node, q, partitions)
 }
 
+// HoldWrites implements Backend. The fake reports no changes, so no list needs a hold.
+func (*fakeBackend) HoldWrites(context.Context, keyrange.Set, []partition.ID) (*listing.Cut, error) {
+	return nil, errors.ErrUnsupported
+}
+
+// DeleteExpired implements Backend. The fake reports no overdue values.
+func (*fakeBackend) DeleteExpired(context.Context, [][]byte) error { return errors.ErrUnsupported }
+
 // page returns a page of the partitions that a node can serve. The caller holds mu.
 func (f *fakeBackend) page(node partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
 	source := &fakeSource{values: f.values}
@@ -239,6 +249,8 @@ func (s *fakeSource) Seek(key []byte) error {
 	s.at, _ = slices.BinarySearch(s.keys, string(key))
 	return nil
 }
+
+func (*fakeSource) Expiry() listing.Expiry { return listing.Expiry{} }
 
 func (s *fakeSource) Next() error { s.at++; return nil }
 

@@ -47,6 +47,7 @@ type listPage struct {
 	Items                []listItem `json:"items"`
 	CommonPrefixes       []string   `json:"common_prefixes,omitempty"`
 	CommonPrefixesBase64 [][]byte   `json:"common_prefixes_base64,omitempty"`
+	IsSnapshot           bool       `json:"snapshot,omitempty"`
 	listNext
 }
 

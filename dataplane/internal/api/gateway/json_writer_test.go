@@ -56,8 +56,8 @@ func TestHandwrittenJSON(t *testing.T) {
 
 		item := newListItem(i)
 		prefixes := []listing.Item{{Name: []byte("a\n/"), IsPrefix: true}, {Name: []byte("\xff/"), IsPrefix: true}}
-		page := &listing.Page{Items: append(prefixes, *i, *i), More: true}
-		compare(listPage{[]listItem{item, item}, []string{"a\n/"}, [][]byte{[]byte("\xff/")}, newListNext(i.Name)},
+		page := &listing.Page{Items: append(prefixes, *i, *i), More: true, At: &listing.Cut{}}
+		compare(listPage{[]listItem{item, item}, []string{"a\n/"}, [][]byte{[]byte("\xff/")}, true, newListNext(i.Name)},
 			func(w *jsonWriter) { writePage(w, page, i.Name) })
 
 		existed := rapid.Ptr(rapid.Bool(), true).Draw(t, "existed")

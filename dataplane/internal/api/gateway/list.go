@@ -1,13 +1,13 @@
 package gateway
 
 import (
-	"bytes"
 	"context"
 	"net/http"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -57,7 +57,7 @@ func (req *listRequest) serve() (p *problem) {
 	if p != nil {
 		return p
 	}
-	req.respondJSON(page.Bytes(), func(w *jsonWriter) { writePage(w, &page, req.query.After) })
+	req.respondJSON(page.Bytes(), func(w *jsonWriter) { writePage(w, &page, req.query.Position()) })
 	return nil
 }
 
@@ -70,6 +70,7 @@ func (req *listRequest) stream() *problem {
 	}
 
 	req.query.Limit = maxListLimit // large pages are cheaper, because each one searches every partition
+	req.query.Continues = true
 	page, p := req.nextPage()
 	if p != nil {
 		return p
@@ -81,20 +82,22 @@ func (req *listRequest) stream() *problem {
 	h[headerContentType] = linesType
 
 	req.outcome = request.OutcomeTruncated // until the last page is sent
+	first := page.At
 	for p == nil {
 		if req.sendPage(&page) != nil {
 			return nil // the connection is broken, so no problem can be reported
 		}
 		if !page.More {
 			req.outcome = request.OutcomeOK
-			_, _ = req.w.Write(httpguard.MarshalJSON(endLine{End: true})) // if the write fails, the client has gone
+			end := endLine{End: true, IsSnapshot: first != nil && page.At == first}
+			_, _ = req.w.Write(httpguard.MarshalJSON(end)) // if the write fails, the client has gone
 			return nil
 		}
 		page, p = req.nextPage()
 	}
 
 	p = p.with(req.visibleDetail(p.code, p.detail))
-	last := endLine{Error: p.errorResponse().Problem(), listNext: newListNext(req.query.After)}
+	last := endLine{Error: p.errorResponse().Problem(), listNext: newListNext(req.query.Position())}
 	_, _ = req.w.Write(httpguard.MarshalJSON(last)) // if the write fails, the client has gone
 	return nil
 }
@@ -114,18 +117,20 @@ func (req *listRequest) nextPage() (listing.Page, *problem) {
 		return page, p
 	}
 
-	if len(page.Items) > 0 {
-		// Copy the name, which would otherwise keep its whole page in memory.
-		req.query.After = bytes.Clone(page.Items[len(page.Items)-1].Name)
-	}
+	req.query.Advance(&page)
 	return page, nil
 }
 
 // readPage releases the memory of the previous page, and collects the next one from all partitions.
 func (req *listRequest) readPage() (listing.Page, *problem) {
 	req.releaseResponse()
-	if _, p := req.servingMap(); p != nil {
+	m, p := req.servingMap()
+	if p != nil {
 		return listing.Page{}, p
+	}
+	if q := &req.query; (q.Reverse || q.Before != nil) && m.ClusterVersion < partition.ClusterVersion6 {
+		return listing.Page{}, badParameter.with("reverse and before need cluster version 6; " +
+			"upgrade all servers, and run holdfast upgrade finish")
 	}
 
 	ctx, cancel := context.WithTimeout(req.r.Context(), req.query.timeout)

@@ -15,13 +15,13 @@ type listNext struct {
 	NextBase64 []byte `json:"next_base64,omitempty"`
 }
 
-func newListNext(after []byte) listNext {
-	k := mapjson.KeyOf(after)
+func newListNext(last []byte) listNext {
+	k := mapjson.KeyOf(last)
 	return listNext{Next: k.Text, NextBase64: k.Base64}
 }
 
-// writePage writes a page as one JSON object. after is the page's last key.
-func writePage(w *jsonWriter, page *listing.Page, after []byte) {
+// writePage writes a page as one JSON object. last is the page's last name.
+func writePage(w *jsonWriter, page *listing.Page, last []byte) {
 	var textPrefixes, binaryPrefixes [][]byte
 	keys := 0
 
@@ -44,8 +44,11 @@ func writePage(w *jsonWriter, page *listing.Page, after []byte) {
 
 	writePrefixes(w, "common_prefixes", textPrefixes, encodeAsText)
 	writePrefixes(w, "common_prefixes_base64", binaryPrefixes, encodeAsBase64)
+	if page.At != nil {
+		w.text(`,"snapshot":true`)
+	}
 	if page.More {
-		w.members(newListNext(after))
+		w.members(newListNext(last))
 	}
 	w.text("}\n")
 }
@@ -74,8 +77,9 @@ type prefixLine struct {
 
 // endLine is the last line of a stream. A stream without this line is incomplete.
 type endLine struct {
-	End   bool               `json:"end,omitempty"`
-	Error *httpguard.Problem `json:"error,omitempty"`
+	End        bool               `json:"end,omitempty"`
+	IsSnapshot bool               `json:"snapshot,omitempty"` // all lines show one point in time
+	Error      *httpguard.Problem `json:"error,omitempty"`
 	listNext
 }
 

@@ -38,8 +38,15 @@ func (g *Gateway) parseListQuery(r *http.Request) (q listQuery, p *problem) {
 	}
 
 	isDeletion := r.Method == http.MethodDelete
+	q.IsSnapshot = !isDeletion
+	q.OmitsExpired = !isDeletion // a count includes expired values, so a deletion must remove them too
+	q.Began = time.Now()
+
 	// These parameters may also be sent in base64, as NAME_base64.
 	byteFields := map[string]*[]byte{"prefix": &q.Prefix, "after": &q.After, "delimiter": &q.Delimiter}
+	if !isDeletion {
+		byteFields["before"] = &q.Before
+	}
 	for name, list := range values {
 		var err error
 		value := list[0]
@@ -63,17 +70,24 @@ func (g *Gateway) parseListQuery(r *http.Request) (q listQuery, p *problem) {
 			}
 		case name == "values" && !isDeletion && slices.Contains([]string{"true", "false"}, value):
 			q.Values = value == "true"
-		case name == "consistency" && !isDeletion && slices.Contains([]string{"stale", "linearizable"}, value):
+		case name == "reverse" && !isDeletion && slices.Contains([]string{"true", "false"}, value):
+			q.Reverse = value == "true"
+		case name == "consistency" && !isDeletion && slices.Contains([]string{"linearizable", "per_key", "stale"}, value):
+			q.IsSnapshot = value == "linearizable"
 			q.Stale = value == "stale"
 		case name == "confirm" && isDeletion && value == "all":
 			q.confirmed = true
 		default:
 			return q, badParameter.withf("unknown query parameter %s, or bad value %s; "+
-				"use prefix, after, delimiter, limit, values=true, consistency=stale or timeout; "+
+				"use prefix, after, before, delimiter, limit, reverse=true, values=true, "+
+				"consistency=per_key, consistency=stale or timeout; "+
 				"for DELETE only prefix, after, limit, confirm=all or timeout", quoteInput(name), quoteInput(value))
 		}
 	}
 
+	if len(q.Before) == 0 { // as with after, an empty bound asks for the first page
+		q.Before = nil
+	}
 	if q.confirmed && (values.Has("prefix") || values.Has("prefix_base64")) {
 		return q, badParameter.with("confirm=all deletes all keys, and takes no prefix. " +
 			"Leave out one of them. Nothing was applied")

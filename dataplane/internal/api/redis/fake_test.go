@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/keyrange"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -294,7 +296,19 @@ func (f *fakeCluster) put(key string, data []byte) {
 	f.locked(func() { f.store(key, value{exists: true, data: data}) })
 }
 
+// HoldWrites implements request.Backend. The fake reports no changes, so no list needs a hold.
+func (*fakeCluster) HoldWrites(context.Context, keyrange.Set, []partition.ID) (*listing.Cut, error) {
+	return nil, errors.ErrUnsupported
+}
+
+// DeleteExpired implements request.Backend. The fake reports no overdue values.
+func (*fakeCluster) DeleteExpired(context.Context, [][]byte) error { return errors.ErrUnsupported }
+
 func (f *fakeCluster) List(_ context.Context, _ partition.NodeID, q *listing.Query, partitions []partition.ID) (page listing.Page, _ []partition.ID) {
+	if q.IsProbe {
+		return page, nil
+	}
+
 	f.lists.Add(1)
 	f.mu.Lock()
 	defer f.mu.Unlock()

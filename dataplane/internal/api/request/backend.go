@@ -10,12 +10,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Backend is the data node that serves requests. All methods are safe for concurrent use. Only WaitMap and List block.
+// Backend is the data node that serves requests. All methods are safe for concurrent use. Only WaitMap and the methods
+// for lists block.
 type Backend interface {
-	// Self returns this node's ID.
-	Self() partition.NodeID
-	// Map returns the newest partition map, or nil if the node has none yet.
-	Map() *partition.Map
+	listing.Cluster
+
 	// Now returns the node's monotonic clock.
 	Now() replica.Time
 	// WaitMap waits for a map whose version is above after. WaitMap returns an error if ctx is done,
@@ -34,12 +33,6 @@ type Backend interface {
 	//
 	// The backend may keep a write's key and value. The backend does not use a read's key after done.
 	Send(to partition.NodeID, op replica.Operation, done func(resp replica.Response, delivery routing.Delivery))
-
-	// List asks a node, which may be this one, for a page from those of the partitions that it can serve now. It
-	// also returns the remaining partitions. List may block until ctx is done.
-	List(
-		ctx context.Context, node partition.NodeID, q *listing.Query, partitions []partition.ID,
-	) (listing.Page, []partition.ID)
 
 	// OpenRequest returns a new request ID and the lowest counter of this incarnation that is
 	// still open. The ID is open until CloseRequest (rule Q3).

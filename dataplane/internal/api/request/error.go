@@ -85,6 +85,9 @@ func ListError(err error) *Error {
 		return nil
 	case errors.Is(err, listing.ErrNoMemory):
 		return ErrOverloaded
+	case errors.Is(err, listing.ErrNoSnapshot):
+		return NewUnavailable(err.Error() + "; retry, or do without a snapshot: " +
+			"consistency=per_key for a list, SCAN instead of KEYS, INFO keyspace instead of DBSIZE")
 	}
 	return NewUnavailable(err.Error())
 }

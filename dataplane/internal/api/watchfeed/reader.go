@@ -54,6 +54,9 @@ func (r *reader) Page(after []byte, offsetsOnly bool) (listing.Page, error) {
 		MaxBytes: pageBytes,
 		Values:   r.request.Values,
 		Offsets:  true,
+
+		OmitsExpired: !offsetsOnly,
+		Began:        time.Now(),
 	}
 	if offsetsOnly {
 		q.Limit = 1

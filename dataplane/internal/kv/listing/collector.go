@@ -1,7 +1,6 @@
 package listing
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -12,9 +11,10 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// The wait between two rounds of requests doubles from minBackoff up to maxBackoff.
+// The wait between two rounds of requests doubles from minBackoff up to maxBackoff. The first waits are short,
+// because a partition often lacks only the Finish of a transaction, which is one commit away.
 const (
-	minBackoff = 5 * time.Millisecond
+	minBackoff = time.Millisecond
 	maxBackoff = 200 * time.Millisecond
 )
 
@@ -172,7 +172,7 @@ func (c *collector) limitFor(ids []partition.ID) int {
 
 	// If the previous page has ended with a hash tag, all keys of this one may have that tag too.
 	if m := c.cluster.Map(); m != nil {
-		if id, hasTag := partition.OfPrefix(q.After, len(m.Partitions)); hasTag && slices.Contains(ids, id) {
+		if id, hasTag := partition.OfPrefix(q.Position(), len(m.Partitions)); hasTag && slices.Contains(ids, id) {
 			return q.Limit
 		}
 	}
@@ -184,7 +184,7 @@ func (c *collector) limitFor(ids []partition.ID) int {
 func (c *collector) dropSmallShares() {
 	var kept []Page
 	for _, p := range c.pages {
-		isTooSmall := p.shareOf != nil && countUpTo(c.pages, p.Items[len(p.Items)-1].Name) < c.query.Limit
+		isTooSmall := p.shareOf != nil && c.countUpTo(p.Items[len(p.Items)-1].Name) < c.query.Limit
 		if !isTooSmall {
 			kept = append(kept, p)
 			continue
@@ -195,10 +195,10 @@ func (c *collector) dropSmallShares() {
 	c.pages = kept
 }
 
-// countUpTo returns how many items of the pages have at most that name.
-func countUpTo(pages []Page, name []byte) (count int) {
-	for _, p := range pages {
-		count += sort.Search(len(p.Items), func(i int) bool { return bytes.Compare(p.Items[i].Name, name) > 0 })
+// countUpTo returns how many items of the pages come no later than a name.
+func (c *collector) countUpTo(name []byte) (count int) {
+	for _, p := range c.pages {
+		count += sort.Search(len(p.Items), func(i int) bool { return c.query.compare(p.Items[i].Name, name) > 0 })
 	}
 	return count
 }

@@ -1,8 +1,6 @@
 package listing
 
-import (
-	"bytes"
-)
+import "github.com/holdfast-io/holdfast/partition/database"
 
 // MaxPageBytes is roughly the size of the largest page of the cluster.
 const MaxPageBytes = 4 << 20
@@ -14,20 +12,36 @@ func Combine(q *Query, pages []Page) Page {
 		return pages[0]
 	}
 
-	combined := combineItems(pages, q.Limit)
-	for _, p := range pages {
+	combined := combineItems(q, pages)
+	for i := range pages {
+		p := &pages[i]
 		combined.Offsets = append(combined.Offsets, p.Offsets...)
+		combined.Overdue = append(combined.Overdue, p.Overdue...)
+		combined.Changes.Add(q, p.Changes)
+		combined.Count += p.Count
+		addSizes(&combined.Databases, p.Databases)
+		addSizes(&combined.Expiring, p.Expiring)
 	}
 	return combined
 }
 
-// combineItems returns a page with up to limit of the first items of the pages, and without offsets.
-func combineItems(pages []Page, limit int) Page {
-	bound := completeUpTo(pages)
-	b := builder{limit: limit, maxBytes: MaxPageBytes}
+func addSizes(sum **database.Sizes, sizes *database.Sizes) {
+	if sizes == nil {
+		return
+	}
+	if *sum == nil {
+		*sum = new(database.Sizes)
+	}
+	(*sum).Add(sizes)
+}
+
+// combineItems returns a page with the first items of the pages, and nothing else.
+func combineItems(q *Query, pages []Page) Page {
+	bound := completeUpTo(q, pages)
+	b := builder{limit: q.Limit, maxBytes: MaxPageBytes}
 	next := make([]int, len(pages))
 	for {
-		first := smallestNext(pages, next)
+		first := firstNext(q, pages, next)
 		if first < 0 { // all pages are exhausted
 			return Page{Items: b.items, More: bound != nil}
 		}
@@ -37,7 +51,7 @@ func combineItems(pages []Page, limit int) Page {
 			continue // another node has listed the same common prefix
 		}
 
-		isBeyondBound := bound != nil && bytes.Compare(item.Name, bound) > 0
+		isBeyondBound := bound != nil && q.compare(item.Name, bound) > 0
 		needsOwnPage := item.IsOmitted && len(b.items) > 0
 		if isBeyondBound || needsOwnPage {
 			break
@@ -54,30 +68,30 @@ func combineItems(pages []Page, limit int) Page {
 
 // completeUpTo returns the name up to which the pages are known to be complete, because a truncated page reveals
 // nothing about the keys after its last one. It returns nil if no page is truncated.
-func completeUpTo(pages []Page) (bound []byte) {
+func completeUpTo(q *Query, pages []Page) (bound []byte) {
 	for _, p := range pages {
 		if !p.More || len(p.Items) == 0 {
 			continue
 		}
-		if last := p.Items[len(p.Items)-1].Name; bound == nil || bytes.Compare(last, bound) < 0 {
+		if last := p.Items[len(p.Items)-1].Name; bound == nil || q.compare(last, bound) < 0 {
 			bound = last
 		}
 	}
 	return bound
 }
 
-// smallestNext returns the index of the page whose next item sorts first, or -1 if all pages are exhausted. next[i] is
+// firstNext returns the index of the page whose next item sorts first, or -1 if all pages are exhausted. next[i] is
 // the index of the next item in pages[i].
-func smallestNext(pages []Page, next []int) int {
+func firstNext(q *Query, pages []Page, next []int) int {
 	first := -1
-	var smallest []byte
+	var firstName []byte
 	for i := range pages {
 		if next[i] >= len(pages[i].Items) {
 			continue
 		}
-		if name := pages[i].Items[next[i]].Name; first < 0 || bytes.Compare(name, smallest) < 0 {
+		if name := pages[i].Items[next[i]].Name; first < 0 || q.compare(name, firstName) < 0 {
 			first = i
-			smallest = name
+			firstName = name
 		}
 	}
 	return first

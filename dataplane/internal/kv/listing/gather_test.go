@@ -14,6 +14,7 @@ import (
 
 // wideCluster has one partition with one key on each other node.
 type wideCluster struct {
+	Cluster   // the methods for snapshots are never called
 	m         partition.Map
 	requested atomic.Int64 // the sum of the sizes of the requested pages
 }
@@ -49,6 +50,7 @@ func TestPagesOfManyNodesShareLimit(t *testing.T) {
 
 // keyCluster spreads sorted keys over nodes other than itself, and counts what they send.
 type keyCluster struct {
+	Cluster  // the methods for snapshots are never called
 	m        partition.Map
 	keys     [][]byte
 	requests atomic.Int64

@@ -10,17 +10,40 @@ import (
 
 // fakeSource has sorted keys. Each value is its key.
 type fakeSource struct {
-	keys [][]byte
-	at   int
+	keys      [][]byte
+	at        int
+	isReverse bool
 }
 
 func (s *fakeSource) Seek(key []byte) error {
 	s.at, _ = slices.BinarySearchFunc(s.keys, key, bytes.Compare)
+	if s.isReverse {
+		s.at--
+	}
 	return nil
 }
-func (s *fakeSource) Next() error { s.at++; return nil }
+
+func (s *fakeSource) Next() error {
+	if s.isReverse {
+		s.at--
+	} else {
+		s.at++
+	}
+	return nil
+}
+
+// Expiry lets the values of all keys that end with a zero byte expire.
+func (s *fakeSource) Expiry() Expiry {
+	if isExpiredKey(s.Key()) {
+		return Expiry{At: 5, ExpiredUpTo: 5, Now: 5}
+	}
+	return Expiry{At: 6, ExpiredUpTo: 5, Now: 5}
+}
+
+func isExpiredKey(key []byte) bool { return key[len(key)-1] == 0 }
+
 func (s *fakeSource) Key() []byte {
-	if s.at >= len(s.keys) {
+	if s.at < 0 || s.at >= len(s.keys) {
 		return nil
 	}
 	return s.keys[s.at]
@@ -66,7 +89,8 @@ func TestDatabaseZeroSeeksPastTheOthers(t *testing.T) {
 // listAll returns what all pages of a query must have together.
 func listAll(q *Query, keys [][]byte) (out []string) {
 	for _, k := range keys {
-		if !bytes.HasPrefix(k, q.Prefix) {
+		isBeyond := q.Before != nil && bytes.Compare(k, q.Before) >= 0
+		if !bytes.HasPrefix(k, q.Prefix) || isBeyond || (q.OmitsExpired && isExpiredKey(k)) {
 			continue
 		}
 		name := "key " + string(k)
@@ -77,6 +101,9 @@ func listAll(q *Query, keys [][]byte) (out []string) {
 			out = append(out, name)
 		}
 	}
+	if q.Reverse {
+		slices.Reverse(out)
+	}
 	return out
 }
 
@@ -86,10 +113,11 @@ func TestPagesHaveEveryKeyOnce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		text := rapid.SliceOfN(rapid.SampledFrom([]byte{0, 'a', 'b', '/', 0xff}), 1, 6)
 		keys := rapid.SliceOfNDistinct(text, 0, 60, func(k []byte) string { return string(k) }).Draw(t, "keys")
+		isReverse := rapid.Bool().Draw(t, "reverse")
 		nodes := make([][]Source, rapid.IntRange(1, 3).Draw(t, "nodes"))
 		for i := range nodes {
 			for range rapid.IntRange(1, 3).Draw(t, "partitions") {
-				nodes[i] = append(nodes[i], &fakeSource{})
+				nodes[i] = append(nodes[i], &fakeSource{isReverse: isReverse})
 			}
 		}
 
@@ -108,6 +136,12 @@ func TestPagesHaveEveryKeyOnce(t *testing.T) {
 		if rapid.Bool().Draw(t, "with delimiter") {
 			q.Delimiter = rapid.SampledFrom([][]byte{{'/'}, {0xff}, []byte("ab")}).Draw(t, "delimiter")
 		}
+		if rapid.Bool().Draw(t, "with bound") {
+			q.Before = text.Draw(t, "before")
+		}
+		q.Reverse = isReverse
+		q.OmitsExpired = rapid.Bool().Draw(t, "omits expired")
+		want := listAll(&q, keys)
 
 		var got []string
 		for pages := 0; ; pages++ {
@@ -133,10 +167,10 @@ func TestPagesHaveEveryKeyOnce(t *testing.T) {
 			if !page.More {
 				break
 			}
-			q.After = page.Items[len(page.Items)-1].Name
+			q.Advance(&page)
 		}
 
-		if want := listAll(&q, keys); !slices.Equal(got, want) {
+		if !slices.Equal(got, want) {
 			t.Fatalf("got  %q\nwant %q", got, want)
 		}
 	})

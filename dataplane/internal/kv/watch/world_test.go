@@ -167,8 +167,9 @@ func (s *source) Seek(key []byte) error {
 	}
 	return nil
 }
-func (s *source) Next() error { return s.Seek(append(s.key, 0)) }
-func (s *source) Key() []byte { return s.key }
+func (s *source) Next() error            { return s.Seek(append(s.key, 0)) }
+func (s *source) Expiry() listing.Expiry { return listing.Expiry{} }
+func (s *source) Key() []byte            { return s.key }
 func (s *source) Item(int) (listing.Item, error) {
 	return listing.Item{Name: s.key, Value: s.values[string(s.key)].Value}, nil
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/keyrange"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
@@ -149,7 +150,12 @@ func TestStalledDiskIsFailureOfNode(t *testing.T) {
 func TestWrongRequestIsRejected(t *testing.T) {
 	t.Parallel()
 	newer := []byte("\x82\x09\x030.9\x01\x00\x00")
-	for _, q := range [][]byte{nil, newer, (&request{kind: kindLayout, cluster: "two"}).encode(), (&request{kind: kindHold}).encode()} {
+	requests := [][]byte{nil, newer, (&request{kind: kindLayout, cluster: "two"}).encode()}
+	for _, k := range []kind{kindHold, kindListCut, kindRangeHold} {
+		requests = append(requests, (&request{kind: k, hold: hold.Request{Scope: exampleScope}}).encode())
+	}
+
+	for _, q := range requests {
 		if _, err := NewServer(&fakeNode{}).Call(t.Context(), q); !errors.Is(err, ErrRejected) {
 			t.Errorf("request %x: got %v, want %v", q, err, ErrRejected)
 		}
@@ -196,14 +202,20 @@ func TestSecondariesAreReadBeforePrimary(t *testing.T) {
 	}
 }
 
+var exampleScope = &replica.HoldScope{
+	Keys:    keyrange.Set{{Start: []byte("a"), End: []byte("b")}, {Start: []byte("c")}},
+	Decides: []entry.TransactionID{{Origin: 1, Incarnation: 2, IncarnationID: 3, Counter: 4}},
+}
+
 func FuzzDecode(f *testing.F) {
-	for k := kindLayout; k <= kindHold; k++ {
-		f.Add((&request{kind: k, cluster: "one", to: "n1", sessions: []uint64{1}, hold: hold.Request{Partitions: []partition.ID{1}}}).encode())
+	for k := kindLayout; k <= kindRangeHold; k++ {
+		held := hold.Request{Partitions: []partition.ID{1}, Scope: exampleScope}
+		f.Add((&request{kind: k, cluster: "one", to: "n1", sessions: []uint64{1}, hold: held}).encode())
 	}
 	f.Add((&reply{
 		layout: layoutOf((&fakeNode{}).Map()),
 		data:   []byte{1},
-		holds:  []hold.Reply{{Result: replica.Held, Decisions: []entry.Decision{{Branch: entry.Then}}}},
+		holds:  []hold.Reply{{Result: replica.Held, Decisions: []entry.Decision{{Branch: entry.Then}}, Locks: []entry.Step{{Home: 1}}}},
 	}).encode())
 	f.Add((&entry.Entry{Position: entry.Position{Sequence: 1, Epoch: 1}, Kind: entry.Put, Key: []byte("k")}).AppendTo(beginEntries(1)))
 
@@ -236,7 +248,8 @@ func TestEncodingIsFixed(t *testing.T) {
 		return (&request{
 			kind: k, cluster: "one", to: "n1", highest: 7, acceptsIsolated: true, skipped: []partition.ID{16},
 			session: 8, partition: 9, index: 10, maxBytes: 11,
-			poll: []byte{12}, sessions: []uint64{13}, hold: hold.Request{ID: 14, IsResume: true, Partitions: []partition.ID{15}},
+			poll: []byte{12}, sessions: []uint64{13},
+			hold: hold.Request{ID: 14, IsResume: true, Partitions: []partition.ID{15}, Scope: exampleScope},
 		}).encode()
 	}
 
@@ -259,6 +272,9 @@ func TestEncodingIsFixed(t *testing.T) {
 		{encode(kindPoll), "820204036f6e65026e310701010c010d00000000000000"},
 		{encode(kindPointInTime), "820205036f6e65026e3107010110"},
 		{encode(kindHold), "820206036f6e65026e3107010e0000000000000001010f"},
+		{encode(kindListCut), "820207036f6e65026e3107010e0000000000000001010f02016101016201630001010000000000000002030000000000000004"},
+		{encode(kindRangeHold), "820208036f6e65026e3107010e0000000000000001010f02016101016201630001010000000000000002030000000000000004"},
+		{(&reply{holds: []hold.Reply{{Locks: []entry.Step{{Home: 5}}}}}).encode(), "0000000000010000000000000000000000000000000000010000000000000000000000000000000000000500000000"},
 		{full.encode(), "026e6f036f6e6502026e31026e32010201000105010406000000070809000000000000000a0101000000000000000203000000000000000402"},
 	} {
 		if got := hex.EncodeToString(test.got); got != test.want {

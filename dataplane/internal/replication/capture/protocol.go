@@ -2,6 +2,7 @@ package capture
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
@@ -26,7 +27,15 @@ const (
 	kindPoll                        // the entries of many partitions
 	kindPointInTime                 // one attempt to find a point in time
 	kindHold                        // within such an attempt, a node's primaries are to pause or resume their commits
+
+	// The following kinds serve lists, and require cluster version 6.
+
+	kindListCut   // a point in time for some keys, which the lists that wait at the same node share
+	kindRangeHold // within an attempt to find one, a node's primaries are to pause the writes of a scope
 )
+
+// isForNodes reports whether only a node may send the request. Another caller could repeat it, or never resume.
+func (k kind) isForNodes() bool { return k >= kindHold }
 
 // timeout returns how long a node waits for another node. The first piece of a snapshot needs a flush.
 func (k kind) timeout() time.Duration {
@@ -55,7 +64,8 @@ type request struct {
 	poll     []byte   // kindPoll: an encoded watch.Poll
 	sessions []uint64 // kindPoll: the snapshots that the caller still wants
 
-	hold hold.Request // kindHold
+	// hold is for kindHold and kindRangeHold. kindListCut uses its partitions, and the keys of its scope.
+	hold hold.Request
 }
 
 // encode returns the request, which begins with the cluster version of its format. The reply uses the same one.
@@ -107,14 +117,27 @@ func (q *request) walk(w *codec.Walker) {
 		for id := range codec.List(w, &q.sessions, "sessions") {
 			codec.Fixed64(w, id, "session")
 		}
-	case kindHold:
+	case kindHold, kindRangeHold, kindListCut:
 		codec.Fixed64(w, &q.hold.ID, "hold")
 		codec.Bool(w, &q.hold.IsResume, "is resume")
 		for id := range codec.List(w, &q.hold.Partitions, "partitions") {
 			codec.Uint(w, id, "partition")
 		}
+		if q.kind != kindHold {
+			walkScope(w, &q.hold.Scope)
+		}
 	default:
 		w.Check(false, "kind")
+	}
+}
+
+func walkScope(w *codec.Walker, scope **replica.HoldScope) {
+	if w.IsDecoding {
+		*scope = new(replica.HoldScope)
+	}
+	(*scope).Keys.Walk(w)
+	for id := range codec.List(w, &(*scope).Decides, "transactions") {
+		id.Walk(w)
 	}
 }
 
@@ -123,7 +146,7 @@ type reply struct {
 	failure string       // why the request failed, or empty on success
 	layout  layout       // kindLayout
 	data    []byte       // kindPiece: the piece; kindPoll: an encoded watch.PollResult
-	holds   []hold.Reply // kindHold; kindPointInTime: by partition
+	holds   []hold.Reply // the kinds of hold and kindListCut: in the order of the request; kindPointInTime: by partition
 }
 
 // layout is the part of the partition map that Run needs.
@@ -172,6 +195,17 @@ func (r *reply) walk(w *codec.Walker) {
 	for held := range codec.List(w, &r.holds, "replies") {
 		walkHoldReply(w, held)
 	}
+
+	// Only a range hold reports locks, so older nodes never receive them.
+	hasLocks := func() bool { return slices.ContainsFunc(r.holds, func(h hold.Reply) bool { return len(h.Locks) > 0 }) }
+	if hasMoreInput := w.IsDecoding && len(w.Rest()) > 0; hasMoreInput || hasLocks() {
+		for i := range r.holds {
+			for step := range codec.List(w, &r.holds[i].Locks, "locks") {
+				step.Walk(w)
+			}
+		}
+		w.Check(hasLocks(), "locks")
+	}
 }
 
 func (l *layout) walk(w *codec.Walker) {
@@ -189,7 +223,7 @@ func (l *layout) walk(w *codec.Walker) {
 
 func walkHoldReply(w *codec.Walker, held *hold.Reply) {
 	codec.Uint(w, &held.Result, "result")
-	w.Check(held.Result <= replica.Held, "result")
+	w.Check(held.Result <= replica.LastHoldResult, "result")
 	codec.Fixed32(w, &held.Point.Lineage, "lineage")
 	codec.Uint(w, &held.Point.Position.Sequence, "sequence")
 	codec.Uint(w, &held.Point.Position.Epoch, "epoch")

@@ -1,15 +1,19 @@
 // Package hold finds one point in time for a whole cluster: a set of log positions, one per partition, that were all
 // current at the same moment. It stops the commits of all primaries, collects their positions, and lets them resume
-// (rules B1 to B5 in ../replica/RULES.md). Package capture and the simulator deliver its requests. The package is pure:
-// it uses no goroutine, clock, socket or random source.
+// (rules B1 to B5 in ../replica/RULES.md). For a list it does the same with only the writes to some keys (S3, S4).
+// Package capture and the simulator deliver its requests. The package is pure: it uses no goroutine, clock, socket or
+// random source.
 package hold
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/keyrange"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -21,6 +25,8 @@ const (
 	maxLimit = time.Second
 	// resumeTimeout is how long the caller waits for the reply to a resume, which confirms that the node's holds lasted.
 	resumeTimeout = 2 * time.Second
+	// drainTimeout is how long a range hold waits for the commits of earlier writes.
+	drainTimeout = 400 * time.Millisecond
 )
 
 // Request asks a node to hold its primaries, which stops their commits, or to resume them. The caller delivers each
@@ -30,19 +36,32 @@ type Request struct {
 	ID         uint64 // the random ID of the attempt, which a hold and its resume share
 	IsResume   bool
 	Partitions []partition.ID
+	// Scope restricts the hold to the writes that a list needs. It is nil for a backup, and in a resume.
+	Scope *replica.HoldScope
+	// IsRepeated means that the receiver asks its replicas again, because their range holds were draining. It is not sent.
+	IsRepeated bool
 	// RoundTrip is the round trip to the most distant node. It is not sent: caller and receiver each set their own.
 	RoundTrip time.Duration
 }
 
 // limit returns how long a hold lasts without a resume. The resume waits for the node that is farthest from the caller,
 // which can be twice as far as any node is from the receiver.
-func (q *Request) limit() time.Duration { return min(max(2*q.RoundTrip, UsualLimit), maxLimit) }
+// A range hold must also last for the round that asks the homes.
+func (q *Request) limit() time.Duration {
+	if q.Scope != nil {
+		return 2 * q.Timeout()
+	}
+	return min(max(2*q.RoundTrip, UsualLimit), maxLimit)
+}
 
 // Timeout returns how long the caller waits for the replies to the request. A later reply to a hold is of no
 // use, because the holds of the other nodes have ended.
 func (q *Request) Timeout() time.Duration {
-	if q.IsResume {
+	switch {
+	case q.IsResume:
 		return resumeTimeout
+	case q.Scope != nil: // a commit may take a round trip too
+		return min(drainTimeout+2*q.RoundTrip, maxLimit)
 	}
 	return q.limit()
 }
@@ -52,6 +71,7 @@ type Reply struct {
 	Result    replica.HoldResult
 	Point     replica.Point    // unset in the reply to a resume
 	Decisions []entry.Decision // the commit records at that point
+	Locks     []entry.Step     // the transactions that had locked a key of the request's scope
 }
 
 // Reply passes the request to the replica of one of its partitions. nextHash continues a rolling hash.
@@ -60,6 +80,13 @@ func (q *Request) Reply(
 ) Reply {
 	if q.IsResume {
 		return Reply{Result: g.Resume(now, q.ID, id)}
+	}
+	if q.Scope != nil {
+		if !q.IsRepeated {
+			g.HoldRange(now, q.ID, id, q.limit(), q.Scope)
+		}
+		point, result := g.RangePoint(q.ID, id)
+		return Reply{Result: result, Point: point.Point, Decisions: point.Decisions, Locks: point.Locks}
 	}
 
 	point, result := g.Hold(now, q.ID, id, q.limit())
@@ -73,39 +100,70 @@ func (q *Request) Reply(
 	return Reply{Result: result, Point: point, Decisions: g.Decisions(id)}
 }
 
+// IsDraining reports whether the receiver must repeat the request before it replies.
+func IsDraining(replies []Reply) bool {
+	return slices.ContainsFunc(replies, func(r Reply) bool { return r.Result == replica.HoldDraining })
+}
+
 // Attempt is one attempt to find a point in time. It has two rounds: every node holds its primaries and reports their
-// points, and then every node resumes them and confirms that its holds have lasted. It is not safe for concurrent use.
+// points, and then every node resumes them and confirms that its holds have lasted. If a range hold finds locks, a round
+// in between holds their Decides. An Attempt is not safe for concurrent use.
 type Attempt struct {
+	id        uint64
+	m         *partition.Map
 	holds     []Request
 	replies   int // each node replies twice: to the hold, and to the resume
 	points    []replica.Point
+	locks     []entry.Step // the locks whose homes have not been asked yet
 	decisions entry.Decisions
 	err       error // the first failure, which invalidates all points
 }
 
-// Begin returns an attempt and its first requests, one for each node with a primary. id must be random, and m must
-// contain partitions. If one of them lacks a primary, the attempt fails immediately. The attempt leaves out the skipped
-// partitions, which must be sorted.
+// Begin returns an attempt for a backup and its first requests, one for each node with a primary. id must be random,
+// and m must contain partitions. If one of them lacks a primary, the attempt fails immediately. The attempt leaves out
+// the skipped partitions, which must be sorted.
 func Begin(id uint64, m *partition.Map, skipped ...partition.ID) (*Attempt, []Request) {
-	a := &Attempt{points: make([]replica.Point, len(m.Partitions)), decisions: entry.Decisions{}}
-	indexOf := map[partition.NodeID]int{} // each node's index in a.holds
-	for i := range m.Partitions {
-		c := &m.Partitions[i]
-		if _, isSkipped := slices.BinarySearch(skipped, c.ID); isSkipped {
-			continue
+	var partitions []partition.ID
+	for p := range partition.ID(len(m.Partitions)) {
+		if _, isSkipped := slices.BinarySearch(skipped, p); !isSkipped {
+			partitions = append(partitions, p)
 		}
-		if c.Primary == "" {
-			return &Attempt{err: fmt.Errorf("%s has no primary", c.ID)}, nil
+	}
+
+	a := newAttempt(id, m)
+	return a, a.addHolds(id, partitions, nil)
+}
+
+// BeginRange is like Begin, for the writes to some keys in some partitions.
+func BeginRange(id uint64, m *partition.Map, partitions []partition.ID, keys keyrange.Set) (*Attempt, []Request) {
+	a := newAttempt(id, m)
+	return a, a.addHolds(id, partitions, &replica.HoldScope{Keys: keys})
+}
+
+func newAttempt(id uint64, m *partition.Map) *Attempt {
+	return &Attempt{id: id, m: m, points: make([]replica.Point, len(m.Partitions)), decisions: entry.Decisions{}}
+}
+
+// addHolds returns the requests that hold some partitions. If one of these lacks a primary, the attempt fails instead.
+func (a *Attempt) addHolds(id uint64, partitions []partition.ID, scope *replica.HoldScope) (holds []Request) {
+	indexOf := map[partition.NodeID]int{} // each node's index in holds
+	for _, p := range partitions {
+		c, ok := a.m.Partition(p)
+		if !ok || c.Primary == "" {
+			a.err = fmt.Errorf("%s has no primary", p)
+			return nil
 		}
 
 		if _, ok := indexOf[c.Primary]; !ok {
-			indexOf[c.Primary] = len(a.holds)
-			a.holds = append(a.holds, Request{To: c.Primary, ID: id})
+			indexOf[c.Primary] = len(holds)
+			holds = append(holds, Request{To: c.Primary, ID: id, Scope: scope})
 		}
-		q := &a.holds[indexOf[c.Primary]]
-		q.Partitions = append(q.Partitions, c.ID)
+		q := &holds[indexOf[c.Primary]]
+		q.Partitions = append(q.Partitions, p)
 	}
-	return a, a.holds
+
+	a.holds = append(a.holds, holds...)
+	return holds
 }
 
 // Reply records the replies to a request, in the order of its partitions, or the reason why there are none. The
@@ -121,13 +179,35 @@ func (a *Attempt) Reply(q Request, replies []Reply, err error) []Request {
 	if a.replies != len(a.holds) {
 		return nil
 	}
+	if homes := a.holdHomes(); len(homes) > 0 {
+		return homes
+	}
 
 	resumes := make([]Request, len(a.holds))
 	for i, h := range a.holds {
-		h.IsResume = true
-		resumes[i] = h
+		resumes[i] = Request{To: h.To, ID: h.ID, IsResume: true, Partitions: h.Partitions}
 	}
 	return resumes
+}
+
+// holdHomes returns the requests that hold the Decides of the reported locks, and ask for their commit records (S3). A
+// home may write no listed key, so the first round has not stopped it.
+func (a *Attempt) holdHomes() []Request {
+	locks := a.locks
+	a.locks = nil
+	if a.err != nil {
+		return nil
+	}
+
+	homes := map[partition.ID]bool{}
+	scope := &replica.HoldScope{}
+	for _, step := range locks {
+		homes[step.Home] = true
+		if !slices.Contains(scope.Decides, step.ID) {
+			scope.Decides = append(scope.Decides, step.ID)
+		}
+	}
+	return a.addHolds(a.id+1, slices.Sorted(maps.Keys(homes)), scope) // a home may have both holds
 }
 
 // record stores the points and commit records of one node's replies, or returns why the attempt has failed.
@@ -144,8 +224,9 @@ func (a *Attempt) record(q *Request, replies []Reply, err error) error {
 		if replies[i].Result != replica.Held {
 			return fmt.Errorf("%s on node %s: %s", id, q.To, replies[i].Result)
 		}
-		if !q.IsResume {
+		if !q.IsResume && q.ID == a.id {
 			a.points[id] = replies[i].Point
+			a.locks = append(a.locks, replies[i].Locks...)
 		}
 		if len(replies[i].Decisions) > 0 {
 			a.decisions[id] = replies[i].Decisions
@@ -167,6 +248,36 @@ func (a *Attempt) Result() ([]replica.Point, error) {
 
 // Decisions returns the commit records at the points of Result (B5).
 func (a *Attempt) Decisions() entry.Decisions { return a.decisions }
+
+// RangeResult is Result for the partitions of BeginRange. The first reply carries all commit records, because a home
+// need not be among the partitions.
+func (a *Attempt) RangeResult(partitions []partition.ID) ([]Reply, error) {
+	if a.err != nil || len(partitions) == 0 {
+		return nil, a.err
+	}
+
+	replies := make([]Reply, len(partitions))
+	for i, id := range partitions {
+		replies[i] = Reply{Result: replica.Held, Point: a.points[id]}
+	}
+	for _, home := range slices.Sorted(maps.Keys(a.decisions)) {
+		replies[0].Decisions = append(replies[0].Decisions, a.decisions[home]...)
+	}
+	return replies, nil
+}
+
+// ListCut turns the replies of RangeResult into the cut of a list.
+func ListCut(partitions []partition.ID, replies []Reply) *listing.Cut {
+	cut := &listing.Cut{Offsets: make([]listing.PartitionOffset, len(partitions))}
+	for i, r := range replies {
+		at := r.Point
+		cut.Offsets[i] = listing.PartitionOffset{Partition: partitions[i], Lineage: at.Lineage, Sequence: at.Position.Sequence}
+		for _, d := range r.Decisions {
+			cut.Committed = append(cut.Committed, d.ID)
+		}
+	}
+	return cut
+}
 
 // MaxAttempts is the number of consecutive failed attempts after which a backup fails.
 const MaxAttempts = 10

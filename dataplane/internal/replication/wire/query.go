@@ -1,14 +1,11 @@
 package wire
 
 import (
-	"bytes"
 	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // The first byte of a request identifies its kind. For an operation, that byte is its replica.Action, so the other
@@ -24,120 +21,15 @@ const (
 	ScriptRequest = 0x83
 	// PolicyRequest is the first byte of a request for a node's RBAC policy. It requires cluster version 5.
 	PolicyRequest = 0x84
+	// extendedListRequest is the first byte of a request for a page with the fields of cluster version 6.
+	extendedListRequest = 0x85
 )
-
-// IsListRequest reports whether a request asks for a page of keys.
-func IsListRequest(b []byte) bool { return len(b) > 0 && b[0] == listRequest }
-
-// AppendListRequest appends the encoding of a query for some partitions.
-func AppendListRequest(dst []byte, q *listing.Query, partitions []partition.ID) []byte {
-	w := codec.Walker{Out: dst}
-	walkListRequest(&w, q, &partitions)
-	return w.Out
-}
-
-// DecodeListRequest decodes a request for a page. The query shares no memory with b.
-func DecodeListRequest(b []byte) (q *listing.Query, partitions []partition.ID, err error) {
-	var w codec.Walker
-	w.Decode("list request", ErrMalformed, bytes.Clone(b))
-	q = new(listing.Query)
-	walkListRequest(&w, q, &partitions)
-	return q, partitions, w.End()
-}
-
-func walkListRequest(w *codec.Walker, q *listing.Query, partitions *[]partition.ID) {
-	walkRequestKind(w, listRequest)
-	codec.OptionalBytes(w, &q.Prefix, "prefix")
-	codec.OptionalBytes(w, &q.Delimiter, "delimiter")
-	codec.OptionalBytes(w, &q.After, "after")
-
-	codec.Bool(w, &q.IsKey, "is key")
-	codec.Bool(w, &q.Values, "values")
-	codec.Bool(w, &q.Stale, "stale")
-	codec.Bool(w, &q.Offsets, "offsets")
-	codec.Bool(w, &q.Count, "count")
-
-	codec.Size(w, &q.Limit, "limit")
-	codec.Size(w, &q.MaxBytes, "max bytes")
-	w.Check(q.Limit > 0 && q.MaxBytes > 0, "limits")
-	walkPartitions(w, partitions)
-
-	// These flags are written only if they are set, so a false one is malformed.
-	if hasTrailingField(w, q.ByDatabase) {
-		w.Check(codec.Bool(w, &q.ByDatabase, "by database"), "by database")
-		if hasTrailingField(w, q.Expiring) {
-			w.Check(codec.Bool(w, &q.Expiring, "expiring"), "expiring")
-		}
-	}
-}
 
 // hasTrailingField reports whether another optional field follows. Later cluster versions added these fields, and an
 // encoder writes one only if it is set.
 func hasTrailingField(w *codec.Walker, isSet bool) bool {
 	hasMoreInput := w.IsDecoding && w.Err() == nil && len(w.Rest()) > 0
 	return isSet || hasMoreInput
-}
-
-// AppendPage appends the encoding of a page, and of the partitions that the page lacks.
-func AppendPage(dst []byte, p *listing.Page, others []partition.ID) []byte {
-	w := codec.Walker{Out: dst}
-	walkPage(&w, p, &others)
-	return w.Out
-}
-
-// DecodePage decodes a page that takes all of b. The page's items point into b.
-func DecodePage(b []byte) (p listing.Page, others []partition.ID, err error) {
-	var w codec.Walker
-	w.Decode("page", ErrMalformed, b)
-	walkPage(&w, &p, &others)
-	return p, others, w.End()
-}
-
-func walkPage(w *codec.Walker, p *listing.Page, others *[]partition.ID) {
-	walkPartitions(w, others)
-	codec.Bool(w, &p.More, "more")
-	codec.Uint(w, &p.Count, "count")
-
-	for item := range codec.List(w, &p.Items, "items") {
-		walkItem(w, item)
-	}
-	for at := range codec.List(w, &p.Offsets, "offsets") {
-		codec.Uint(w, &at.Partition, "partition")
-		codec.Fixed32(w, &at.Lineage, "lineage")
-		codec.Uint(w, &at.Sequence, "sequence")
-	}
-
-	if hasTrailingField(w, p.Databases != nil) {
-		walkSizes(w, &p.Databases)
-		if hasTrailingField(w, p.Expiring != nil) {
-			walkSizes(w, &p.Expiring)
-		}
-	}
-}
-
-func walkSizes(w *codec.Walker, sizes **database.Sizes) {
-	if w.IsDecoding {
-		*sizes = new(database.Sizes)
-	}
-	for n := range *sizes {
-		codec.Int(w, &(*sizes)[n], "keys of a database")
-	}
-}
-
-func walkItem(w *codec.Walker, i *listing.Item) {
-	codec.Bytes(w, &i.Name, "name")
-	if codec.Bool(w, &i.IsPrefix, "is prefix") {
-		return
-	}
-
-	i.ETag.Walk(w)
-	codec.Size(w, &i.Size, "size")
-	if codec.Bool(w, &i.HasTTL, "has ttl") {
-		codec.Duration(w, &i.ExpiresIn, "expires in")
-	}
-	i.Format.Walk(w)
-	codec.Bool(w, &i.IsOmitted, "is omitted")
-	codec.OptionalBytes(w, &i.Value, "value")
 }
 
 // IsPoll reports whether a request asks for the changes of partitions.

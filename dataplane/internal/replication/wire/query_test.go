@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/keyrange"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -25,7 +26,42 @@ func drawListRequest(t *rapid.T) (*listing.Query, []partition.ID) {
 	if rapid.Bool().Draw(t, "after") {
 		q.After = append([]byte{}, drawBytes(t, 9)...)
 	}
+	if rapid.Bool().Draw(t, "extended") {
+		q.Before = drawOptionalBytes(t)
+		q.Reverse = rapid.Bool().Draw(t, "reverse")
+		q.OmitsExpired = rapid.Bool().Draw(t, "omits expired")
+		q.NamesOnly = rapid.Bool().Draw(t, "names only")
+		q.IsProbe = rapid.Bool().Draw(t, "is probe")
+		q.Age = drawDuration(t)
+		q.At = drawCut(t)
+	}
 	return q, drawList(t, 5, drawPartition)
+}
+
+func drawOptionalBytes(t *rapid.T) []byte {
+	if rapid.Bool().Draw(t, "is absent") {
+		return nil
+	}
+	return append([]byte{}, drawBytes(t, 9)...)
+}
+
+func drawOffset(t *rapid.T) listing.PartitionOffset {
+	at := drawETag(t)
+	expired := rapid.SampledFrom([]entry.LoggedTime{0, 0, 70_000}).Draw(t, "expired up to")
+	return listing.PartitionOffset{Partition: drawPartition(t), Lineage: at.Lineage, Sequence: at.Sequence, ExpiredUpTo: expired}
+}
+
+func drawCut(t *rapid.T) *listing.Cut {
+	if rapid.Bool().Draw(t, "without cut") {
+		return nil
+	}
+
+	cut := &listing.Cut{Offsets: drawList(t, 3, drawOffset)}
+	if rapid.Bool().Draw(t, "is exact") {
+		cut.Exact = &keyrange.Range{Start: append([]byte{}, drawBytes(t, 9)...), End: drawOptionalBytes(t)}
+		cut.Committed = []entry.TransactionID{{Origin: 1, Counter: rapid.Uint64().Draw(t, "transaction")}}
+	}
+	return cut
 }
 
 func drawItem(t *rapid.T) listing.Item {
@@ -73,10 +109,11 @@ func TestListRoundTrip(t *testing.T) {
 		if sent.Expiring {
 			page.Expiring = &database.Sizes{1: rapid.Int64().Draw(t, "keys with a TTL")}
 		}
-		page.Offsets = drawList(t, 3, func(t *rapid.T) listing.PartitionOffset {
-			at := drawETag(t)
-			return listing.PartitionOffset{Partition: drawPartition(t), Lineage: at.Lineage, Sequence: at.Sequence}
-		})
+		page.Offsets = drawList(t, 3, drawOffset)
+		if sent.At != nil {
+			page.Changes = listing.Changes{Written: drawOptionalBytes(t), Locked: drawOptionalBytes(t)}
+			page.Overdue = drawList(t, 2, func(t *rapid.T) []byte { return drawItem(t).Name })
+		}
 
 		gotPage, gotOthers, err := DecodePage(AppendPage(nil, &page, others))
 		if err != nil {
@@ -156,6 +193,11 @@ func FuzzListRequest(f *testing.F) {
 		MaxBytes:  1000,
 		Values:    true,
 	}, []partition.ID{1, 300}))
+	f.Add(AppendListRequest(nil, &listing.Query{Limit: 1, MaxBytes: 1, Reverse: true, At: &listing.Cut{
+		Offsets:   []listing.PartitionOffset{{Partition: 1, Lineage: 2, Sequence: 3, ExpiredUpTo: 4}},
+		Exact:     &keyrange.Range{End: []byte("b")},
+		Committed: []entry.TransactionID{{Counter: 5}},
+	}}, []partition.ID{1}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		q, partitions, err := DecodeListRequest(b)
 		if err == nil && !bytes.Equal(AppendListRequest(nil, q, partitions), b) {
@@ -177,6 +219,7 @@ func FuzzPage(f *testing.F) {
 			ExpiresIn: 5,
 		},
 	}}, []partition.ID{7}))
+	f.Add(AppendPage(nil, &listing.Page{Changes: listing.Changes{Locked: []byte("a")}, Overdue: [][]byte{{'b'}}}, nil))
 
 	f.Fuzz(func(t *testing.T, b []byte) {
 		p, others, err := DecodePage(b)
