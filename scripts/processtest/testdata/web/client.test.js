@@ -104,7 +104,7 @@ describe("a client", { concurrency: true }, () => {
       [(options) => store.setTTL("k", "1s", options), conditions],
       [(options) => store.delete("k", options), conditions],
       [(options) => store.request("DELETE", "k", options), ["headers", "query", "body"]],
-      [(options) => store.list("k", options).next(), ["values", "after", "pageSize"]],
+      [(options) => store.list("k", options).next(), ["values", "after", "pageSize", "perKey"]],
       [(options) => store.transact(increment("k"), options), []],
       [(options) => store.watch("k", options).next(), []],
     ];
@@ -135,6 +135,13 @@ describe("a client", { concurrency: true }, () => {
     for await (const item of store.list("l +/", { values: true, pageSize: 1 })) values.push(item.value);
     assert.deepEqual(values, ["0", "1", "2"]);
     assert.ok((await store.list("nothing/").next()).done);
+  });
+
+  it("lists each key on its own", async (t) => {
+    await store.put("own/a", "1");
+    const fetched = t.mock.method(globalThis, "fetch");
+    assert.equal((await store.list("own/", { perKey: true }).next()).value.key, "own/a");
+    assert.equal(new URL(fetched.mock.calls[0].arguments[0]).searchParams.get("consistency"), "per_key");
   });
 
   it("applies a retried transaction once", async (t) => {
