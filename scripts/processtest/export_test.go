@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,27 +15,19 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// Transactions keep moving one item between two keys. A list would often show it twice, or not at all.
+// Transactions keep moving one item between two keys. Separate reads would often show it twice, or not at all.
 func TestExportHasWholeTransactions(t *testing.T) {
 	t.Parallel()
-	target := startImportTarget(t)
-	kv, err := client.New(client.Config{Servers: []string{target.nodes[0].HTTP}})
+	const noSnapshot = "the export is not a snapshot"
+	nodes := startImportTarget(t).nodes
+	kv := newClient(t, client.Config{}, nodes...)
+	_, err := kv.Put(t.Context(), "k/a", []byte("item"))
 	must(t, err)
-	defer kv.Close()
-
-	// With more than a page of keys between the two, no list can read both at once.
-	target.run("set a item")
-	const padding = 1500
-	var pairs strings.Builder
-	for i := range padding {
-		fmt.Fprintf(&pairs, " m%d x", i)
-	}
-	target.run("mset" + pairs.String())
 
 	var isDone atomic.Bool
 	var moving sync.WaitGroup
 	moving.Go(func() {
-		for from, to := "a", "z"; !isDone.Load(); from, to = to, from {
+		for from, to := "k/a", "k/z"; !isDone.Load(); from, to = to, from {
 			if _, err := kv.Txn().Then(client.DeleteOp(from), client.PutOp(to, []byte("item"))).Do(t.Context()); err != nil {
 				t.Errorf("move the item: %v", err)
 				return
@@ -44,10 +37,31 @@ func TestExportHasWholeTransactions(t *testing.T) {
 	defer moving.Wait()
 	defer isDone.Store(true)
 
-	for range 8 {
-		if items := strings.Count(mustRun(t, target.nodes, "export"), `"value":"item"`); items != 1 {
-			t.Fatalf("the export has the item %d times, want once", items)
+	// The padding lies between the two keys. The first amount nearly fills the largest page, and the second exceeds it.
+	for _, test := range []struct {
+		padding int
+		command string
+	}{{9_000, "export --prefix k/"}, {10_001, "export"}} {
+		var puts []client.Op
+		for i := range test.padding {
+			puts = append(puts, client.PutOp(fmt.Sprint("k/m", i), nil))
 		}
+		for batch := range slices.Chunk(puts, 1000) {
+			_, err := kv.Batch(t.Context(), batch)
+			must(t, err)
+		}
+
+		for range 8 {
+			out := mustRun(t, nodes, strings.Fields(test.command)...)
+			if items := strings.Count(out, `"value":"item"`); items != 1 || strings.Contains(out, noSnapshot) {
+				t.Fatalf("%s: got the item %d times, want it once and no warning: %.400s", test.command, items, out)
+			}
+		}
+	}
+
+	out := mustRun(t, nodes, "export", "--prefix", "k/")
+	if padding := strings.Count(out, `"key":"k/m`); padding != 10_001 || !strings.Contains(out, noSnapshot) {
+		t.Errorf("beyond one page: got %d keys of the padding, want all 10,001 and a warning", padding)
 	}
 }
 

@@ -124,6 +124,10 @@ func TestOptionTakesEffectOrIsRejected(t *testing.T) {
 		"WithValues":       {client.WithValues(), append([]string{"List"}, watches...)},
 		"Delimiter":        {client.Delimiter("/"), []string{"List"}},
 		"After":            {client.After("k/"), []string{"List", "DeletePrefix"}},
+		"Before":           {client.Before("k/z"), []string{"List"}},
+		"Reverse":          {client.Reverse(), []string{"List"}},
+		"PerKey":           {client.PerKey(), []string{"List"}},
+		"ReportSnapshot":   {client.ReportSnapshot(new(bool)), []string{"List"}},
 		"PageSize":         {client.PageSize(1), []string{"List", "DeletePrefix"}},
 		"WithInitial":      {client.WithInitial(), watches},
 		"IgnoreTTL":        {client.IgnoreTTL(), append([]string{"Wait"}, watches...)},
@@ -167,6 +171,7 @@ func TestOptionTakesEffectOrIsRejected(t *testing.T) {
 		wantRejected("IfExists after IfMatch", put(client.IfMatch(`"other"`), client.IfExists()))
 		wantRejected("IfNoneMatch after IfAbsent", put(client.IfAbsent(), client.IfNoneMatch(`"other"`)))
 		wantRejected("TTL with KeepTTL", put(client.TTL(time.Second), client.KeepTTL()))
+		wantRejected("PerKey with Stale", o.calls()["List"](client.PerKey(), client.Stale()))
 		wantRejected("a check without an ETag", errorOf(
 			o.c.Txn().If(client.ETag("k/a", "")).Then(client.DeleteOp("k/a")).Do(o.ctx)))
 	})
