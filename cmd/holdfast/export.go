@@ -24,7 +24,7 @@ import (
 
 type exportCommand struct {
 	serverFlags
-	Prefix   string `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"Export only keys with this prefix. Without --snapshot, the export is a sorted list, which is a snapshot up to 10,000 keys or 4 MiB, and otherwise prints a warning."`
+	Prefix   string `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"Export only keys with this prefix. Without --snapshot, the export is a sorted list, which is a snapshot if it fits into one page of about 1 MiB, and otherwise prints a warning."`
 	Snapshot *bool  `env:"-" computed:"true without --prefix" help:"Export a consistent point in time, unsorted, by way of a temporary copy of all keys in TMPDIR. Requires the backup capability. With --snapshot=false, the export is a sorted list, which never pauses a writer but may contain a part of a transaction."`
 	Partial  bool   `env:"-" help:"Like --snapshot, but skip unavailable partitions and list them. The exit code is 6 if there are any."`
 }
@@ -100,7 +100,7 @@ func (c *exportCommand) exportList(
 
 // noSnapshotWarning goes to standard error, because the import of 0.8.0 rejects a last line with another field.
 const noSnapshotWarning = "Warning: the export is not a snapshot, and may contain a part of a transaction. " +
-	"A list is one only up to 10,000 keys or 4 MiB, if the keys can be read in time, and from cluster version 6 on. " +
+	"A list is one only from cluster version 6 on, if it fits into a page of about 1 MiB and can be read in time. " +
 	"Add --snapshot to export one point in time, or --snapshot=false to accept a list."
 
 // list returns the keys as a snapshot if the cluster provides one in a single page. Otherwise it starts over and reads

@@ -77,8 +77,9 @@ func ReportSnapshot(isSnapshot *bool) Option {
 }
 
 // List returns the keys with a prefix in byte order; the prefix "" selects all keys. It fetches them one page at a
-// time, of up to 10,000 keys or about 4 MiB. From cluster version 6 on, each page is a snapshot, which shows every
-// transaction completely or not at all. Several pages are not one snapshot: see ReportSnapshot.
+// time. A page has up to 10,000 keys, but may end after 1 MiB, in which each key counts 100 bytes extra. From cluster
+// version 6 on, each page is a snapshot, which shows every transaction completely or not at all. Several pages are
+// not one snapshot: see ReportSnapshot.
 //
 // The list ends after an error. To resume it, pass the last key to After, or with Reverse to Before. List takes the
 // options WithValues, Delimiter, After, Before, Reverse, PageSize, PerKey, Stale and ReportSnapshot.
