@@ -332,7 +332,7 @@ func smallLimits(c *Config) {
 	c.WALRetention = 16 << 10
 }
 
-// metric returns the sum of a node's counters or gauges with that name and these label values.
+// metric returns the sum of a node's counters or gauges with that name and these label values. A histogram gives its count.
 func (c *testCluster) metric(id partition.NodeID, name string, labels ...string) float64 {
 	c.t.Helper()
 	families, err := c.node(id).cfg.Gatherer.Gather()
@@ -351,7 +351,7 @@ func (c *testCluster) metric(id partition.NodeID, name string, labels ...string)
 				matches = matches && (i >= len(labels) || l.GetValue() == labels[i])
 			}
 			if matches {
-				total += m.GetCounter().GetValue() + m.GetGauge().GetValue()
+				total += m.GetCounter().GetValue() + m.GetGauge().GetValue() + float64(m.GetHistogram().GetSampleCount())
 			}
 		}
 	}

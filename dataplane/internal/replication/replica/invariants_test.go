@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/invariant"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/keyrange"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -33,6 +34,7 @@ func TestAssertionsStopForbiddenSteps(t *testing.T) {
 		return entry.Step{ID: entry.TransactionID{Origin: 1, Counter: number}, HomeEpoch: 1}
 	}
 	propose := func(r *replica) { r.proposeChange(r.conf.Replicas, "n1", "test") }
+	holdAllKeys := func(r *replica) { r.rangeHolds = rangeHolds{{HoldScope: &HoldScope{Keys: keyrange.Set{{}}}}} }
 	addLaggingLearner := func(r *replica) {
 		propose(r)
 		r.progress[0].inSync = false
@@ -75,6 +77,7 @@ func TestAssertionsStopForbiddenSteps(t *testing.T) {
 		{"accepted it", "n2", nil, install},
 
 		{"writes a locked key", "n1", nil, create(&entry.Entry{Kind: entry.Put, Key: []byte("a")})},
+		{"a list holds", "n1", holdAllKeys, create(&entry.Entry{Kind: entry.Put, Key: []byte("z")})},
 		{"locks a partition once", "n1", nil, create(entry.NewPrepare(try(1), entry.Lock{}))},
 		{"exclusive", "n1", nil, create(entry.NewPrepare(try(2), entry.Lock{Keys: [][]byte{[]byte("a")}}))},
 		{"aborted try", "n1", bar, create(entry.NewDecide(try(2), "", nil))},
