@@ -335,7 +335,7 @@ func (s *replicaState) list(q *listing.Query, lineage uint32) (page listing.Page
 
 	comparison := listing.NewComparison(q)
 	current := comparison.Offset(s.id, lineage, &recent)
-	shown, ok := comparison.Add(current, &recent, undo)
+	shown, ok := comparison.Add(&current, &recent, undo)
 	if !ok {
 		return page, false
 	}

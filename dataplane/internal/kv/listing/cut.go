@@ -13,7 +13,7 @@ import (
 // This file is the replica's part of a snapshot. The node that gathers the page sends a cut, and the replica tells it
 // where its own state differs. Where the cut is exact, the replica undoes those differences in its scan instead.
 
-// A Cut names a committed state of each partition. It is immutable.
+// A Cut names a committed state of each partition.
 type Cut struct {
 	// Offsets is sorted by partition. It is empty for a single partition, whose state at the scan is the cut.
 	Offsets []PartitionOffset
@@ -54,6 +54,16 @@ func (c *Cut) Only(partitions []partition.ID) *Cut {
 		part.Offsets = append(part.Offsets, c.of(id))
 	}
 	return &part
+}
+
+// advance moves an exact cut to the offsets of a page, at which the keys from that page on are still the same. Each
+// later page would otherwise search all writes since the first one, and lose the snapshot once they are out of memory.
+func (c *Cut) advance(page *Page) {
+	later := newCut(page.Offsets)
+	for i := range c.Offsets {
+		at := &c.Offsets[i]
+		at.Sequence = max(at.Sequence, later.of(at.Partition).Sequence)
+	}
 }
 
 func (c *Cut) isExactFor(key []byte) bool { return c.Exact != nil && c.Exact.Contains(key) }
@@ -112,25 +122,26 @@ func (c *Comparison) Offset(id partition.ID, lineage uint32, r *history.Recent) 
 	return at
 }
 
-// Add compares a replica's state, whose offset is current, and returns the offset that the page shows. It calls undo for
-// each write that an exact cut excludes, beginning with the newest, and with the earlier write that takes its place.
+// Add compares a replica's state with the cut, and returns the offset whose expired values the page omits. It calls undo
+// for each write that an exact cut excludes, beginning with the newest, and with the earlier write that takes its place.
+// It then also sets the current offset back to the cut, because the page does not reflect the later entries.
 //
 // ok is false if the replica has not reached the cut. undo has not been called then.
 func (c *Comparison) Add(
-	current PartitionOffset, r *history.Recent, undo func(write, replaced *entry.Entry),
+	current *PartitionOffset, r *history.Recent, undo func(write, replaced *entry.Entry),
 ) (shown PartitionOffset, ok bool) {
 	cut := c.query.At
 	if cut == nil {
-		return current, true
+		return *current, true
 	}
 
-	shown = current
+	shown = *current
 	if len(cut.Offsets) > 0 {
 		shown = cut.of(current.Partition)
 	}
 	if shown.Lineage != current.Lineage { // a recovery has replaced the partition's history
 		c.noteUnknownWrites()
-		return current, true
+		return *current, true
 	}
 	if shown.Sequence > r.Applied || !c.addLocks(r.Locks) {
 		return shown, false
@@ -153,6 +164,7 @@ func (c *Comparison) Add(
 		case e.Kind == entry.Finish && cut.hasCommitted(e): // its transaction took effect before the cut (S3)
 		default:
 			undo(write, replaced)
+			*current = shown
 		}
 	})
 	return shown, true

@@ -104,9 +104,13 @@ func (s *search) read() (Page, error) {
 
 	if previous := s.query.At; previous != nil {
 		page, err := s.readAt(previous)
-		if err != nil || s.isUnchanged(&page, s.rangeOf(&page)) {
+		if err != nil {
+			return Page{}, err
+		}
+		if s.isUnchanged(&page, s.query.Range()) {
+			previous.advance(&page)
 			page.At = previous
-			return page, err
+			return page, nil
 		}
 		s.abandonPrevious() // a flush has taken a write that the page would have to undo
 	}

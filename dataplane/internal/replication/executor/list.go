@@ -125,7 +125,7 @@ func (l *localList) add(
 	}
 
 	current := l.comparison.Offset(id, lineage, recent)
-	if shown, ok = l.comparison.Add(current, recent, undo); !ok {
+	if shown, ok = l.comparison.Add(&current, recent, undo); !ok {
 		l.unserved = append(l.unserved, id)
 		return shown, false
 	}
