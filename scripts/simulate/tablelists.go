@@ -7,7 +7,8 @@ const (
 	historyDir = "dataplane/internal/kv/history/"
 )
 
-// listRules has the rules that make a page of a list a snapshot. The DESIGN.md of package listing explains them.
+// listRules has the rules that make a page of a list a snapshot.
+// dataplane/internal/kv/listing/DESIGN.md explains them.
 var listRules = []rule{
 	{"S1 each partition is read at a time of its own, as below cluster version 6", violation.TornList,
 		[]edit{{listingDir + "snapshot.go", "	if !s.query.IsSnapshot {\n", "	if true {\n"}}},
