@@ -309,6 +309,25 @@ func TestListOmitsExpiredValuesBeforeTheSweep(t *testing.T) {
 	})
 }
 
+// The estimate of a secondary lags behind the primary's clock by the latency of a commit.
+func TestListOmitsValueThatHasJustExpired(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 3, 1, func(c *Config) { c.ExpiryRate = 1 })
+		c.delayLinks(50 * time.Millisecond)
+		primary := c.node("n1").backend.Map().Partitions[0].Primary
+
+		for _, at := range []partition.NodeID{"n1", "n2", "n3"} {
+			expires := time.Now().Add(2 * time.Second)
+			c.do(primary, http.MethodPut, "session?ttl=2s", nil)
+			<-time.After(time.Until(expires))
+			if page := c.list(at, ""); len(page.Items) > 0 {
+				t.Errorf("got %+v at %s, want no key", page, at)
+			}
+		}
+	})
+}
+
 func TestListThatCannotHaveSnapshotNamesWayOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -110,7 +110,7 @@ func (w *world) list(n *node, q listing.Query, done func(error)) {
 		return
 	}
 
-	l := &lister{w: w, p: n.process, query: q, began: n.process.now()}
+	l := &lister{w: w, p: n.process, query: q}
 	if l.p.currentMap.ClusterVersion < partition.ClusterVersion6 {
 		l.query = listing.Query{Prefix: q.Prefix, After: q.After, Limit: q.Limit, MaxBytes: q.MaxBytes, Values: q.Values}
 	}
@@ -157,6 +157,7 @@ func (w *world) stopListers() {
 
 // run reads the first page, and the following ones as long as they continue its snapshot.
 func (l *lister) run() error {
+	l.began = l.p.now()
 	result := l.w.newListResult(l.query, l.partitions)
 	for {
 		page, err := listing.ReadPage(l, &l.query, len(l.partitions))
@@ -280,7 +281,8 @@ func (l *lister) readPartition(q *listing.Query, id partition.ID) (page listing.
 		return page, false
 	}
 
-	if page, ok = state.list(q, before.Lineage); !ok {
+	page, earliestExpiry, ok := state.list(q, before.Lineage)
+	if !ok {
 		return page, false
 	}
 	if w.chance(delayedCheckChance) && !l.Sleep(w.exponential(5*time.Millisecond)) {
@@ -289,6 +291,9 @@ func (l *lister) readPartition(q *listing.Query, id partition.ID) (page listing.
 
 	isSameReplica := p.isAlive() && p.states[id] == state
 	if !isSameReplica || !stillAllowsRead(before, p.views[id], p.now()) || p.isFenced() {
+		return page, false
+	}
+	if !p.views[id].MayListExpiry(earliestExpiry, p.now()) {
 		return page, false
 	}
 	if !before.Serving {
@@ -321,8 +326,9 @@ func stillAllowsRead(before, after *replica.View, now replica.Time) bool {
 	return after.Epoch == before.Epoch && (after.MayRead(now) || after.MayReadClean(now))
 }
 
-// list returns the replica's page. ok is false if the replica has not reached the query's cut.
-func (s *replicaState) list(q *listing.Query, lineage uint32) (page listing.Page, ok bool) {
+// list returns the replica's page, and the earliest expiry on it. ok is false if the replica has not reached the query's
+// cut.
+func (s *replicaState) list(q *listing.Query, lineage uint32) (page listing.Page, earliest entry.LoggedTime, ok bool) {
 	recent := s.recent()
 	scanned := s.clone(nil)
 	undo := func(write, replaced *entry.Entry) {
@@ -337,7 +343,7 @@ func (s *replicaState) list(q *listing.Query, lineage uint32) (page listing.Page
 	current := comparison.Offset(s.id, lineage, &recent)
 	shown, ok := comparison.Add(&current, &recent, undo)
 	if !ok {
-		return page, false
+		return page, entry.Never, false
 	}
 
 	if !q.IsProbe {
@@ -348,10 +354,11 @@ func (s *replicaState) list(q *listing.Query, lineage uint32) (page listing.Page
 			source.times.Now = max(s.logged, view.LoggedAt(s.owner.now()))
 		}
 		page, _ = listing.Merge(q, []listing.Source{source}) // a stateSource never fails
+		earliest = source.earliestExpiry
 	}
 	page.Offsets = []listing.PartitionOffset{current}
 	page.Changes = comparison.Changes
-	return page, true
+	return page, earliest, true
 }
 
 // stateSource iterates over the values of a replica's state.
@@ -361,6 +368,8 @@ type stateSource struct {
 	isReverse bool
 	times     listing.Expiry
 	at        int
+
+	earliestExpiry entry.LoggedTime
 }
 
 func newStateSource(s *replicaState, lineage uint32) *stateSource {
@@ -407,5 +416,6 @@ func (s *stateSource) Item(int) (listing.Item, error) {
 func (s *stateSource) Expiry() listing.Expiry {
 	e := s.times
 	e.At = s.values[s.at].version.Expires
+	s.earliestExpiry = e.Earliest(s.earliestExpiry)
 	return e
 }

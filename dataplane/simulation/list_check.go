@@ -11,9 +11,6 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// expirySlack is how far a secondary's estimate of the logged time may lag behind the primary's, in milliseconds.
-const expirySlack entry.LoggedTime = 1000
-
 // listResult is what a client has seen of one list. Its checks use no code of package listing.
 type listResult struct {
 	w          *world
@@ -177,7 +174,7 @@ func (r *listResult) checkUnexpired(moment uint64) {
 		}
 
 		expires := w.truth[k.partition].expiryOf(k, item.ETag.Sequence)
-		if expires != entry.Never && expires+expirySlack < clock.logged {
+		if expires != entry.Never && expires <= clock.logged {
 			w.fail(violation.Expiry, "a list at moment %d has %s, which expired in logged time %d, before the call at %d",
 				moment, k.name, expires, clock.logged)
 		}

@@ -40,7 +40,7 @@ const (
 
 func allRules() []rule {
 	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, localReadRules, lateDuplicateRules,
-		listRules,
+		listRules, secondaryListRules,
 		transactionWalkRules, coordinatorRules, slowNodeRules, clusterVersionRules, ownerRules, reportRules,
 		fenceRules, outageRules, lateRemovalRules, cloneRules, libraryWriteRules, storageRules, updateRules)
 }

@@ -206,6 +206,7 @@ var testedRules = map[test][]rule{
 	{"dataplane/simulation", "^TestCompetingTransactions", failedTest}:                              lockOrderRules,
 	{replicaDir, "^TestLateDuplicateOfClosedRequest|^TestSessionStays", failedTest}:                 lateDuplicateRules,
 	{twoPhaseDir, "^TestRoundsOfLocalRead$", failedTest}:                                            localReadRules,
+	{replicaDir, "^TestSecondaryWithLockServesNoSnapshot$", failedTest}:                             secondaryListRules,
 	{replicaDir, "Slow|Stall", failedTest}:                                                          slowNodeRules,
 	{stateDir, "^TestRemovalIsRejectedAfterUndrain$", failedTest}:                                   lateRemovalRules,
 	{"dataplane/simulation", "^TestNoWriteCrossesAFence", failedTest}:                               fenceRules,

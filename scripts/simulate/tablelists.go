@@ -21,8 +21,6 @@ var listRules = []rule{
 		{listingDir + "cut.go", "c.Exact != nil && c.Exact.Contains(key)", "c.Exact != nil"}}},
 	{"S2 a lock goes unnoticed", violation.TornList, []edit{{listingDir + "snapshot.go",
 		" && !s.query.precedes(page.Changes.Locked, keys)", ""}}},
-	{"S2 a secondary with an unapplied lock serves a snapshot", violation.TornList, []edit{{replicaDir + "read.go",
-		"return !isSnapshot || v.lockedKeys == nil || v.lockedKeys.AllClean()", "return true"}}},
 	{"S3 a hold asks no home", violation.TornList, []edit{{holdDir + "hold.go",
 		"homes := a.holdHomes(); len(homes) > 0", "homes := []Request(nil); len(homes) > 0"}}},
 	{"S3 a Finish passes a hold", violation.TornList, []edit{{replicaDir + "admission.go",
@@ -41,6 +39,15 @@ var listRules = []rule{
 		"if e.At <= e.ExpiredUpTo {", "if e.At <= e.Now {"}}},
 	{"S5 a locked value is omitted", violation.TornList, []edit{{historyDir + "recent.go",
 		"upTo = min(upTo, lock.LoggedAt)", "upTo = max(upTo, lock.LoggedAt)"}}},
+	{"S5 a secondary relies on its own clock", violation.Expiry, []edit{{replicaDir + "read.go",
+		"v.Serving || expires == entry.Never || v.IsUnexpired(expires, now)", "true"}}},
 	{"S5 an overdue value is listed", violation.Expiry, []edit{{listingDir + "snapshot.go",
 		"if len(overdue) == 0 {", "if true {"}}},
+}
+
+// secondaryListRules need a transaction that commits before a secondary learns of its Prepare's commit, which thousands
+// of schedules may lack.
+var secondaryListRules = []rule{
+	{"S2 a secondary with an unapplied lock serves a snapshot", byTest, []edit{{replicaDir + "read.go",
+		"return !isSnapshot || v.lockedKeys == nil || v.lockedKeys.AllClean()", "return true"}}},
 }

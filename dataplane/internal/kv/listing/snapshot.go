@@ -165,7 +165,7 @@ func (s *search) readAt(cut *Cut) (Page, error) {
 	q.At = cut
 	q.Offsets = q.Offsets || q.IsSnapshot
 	if q.OmitsExpired {
-		q.Age = s.reader.Age()
+		q.Age = s.reader.Age() * 4 / 5 // this clock may run faster than those of the primaries
 	}
 	return s.reader.Read(&q)
 }

@@ -72,6 +72,7 @@ type localList struct {
 type listedPart struct {
 	id     partition.ID
 	before *publishedReplica // the replica as loaded before the read
+	scan   *replicaScan      // nil unless the part has keys
 }
 
 // read returns a page, which is valid only if validate finds no fault.
@@ -150,9 +151,21 @@ func (l *localList) validate() (invalid []partition.ID) {
 	}
 
 	t := l.now()
+	needsPrimaries := false
 	for i, part := range l.parts {
 		if !part.before.validAfter(after[i], t) {
 			invalid = append(invalid, part.id)
+		} else if part.scan != nil && !after[i].view.MayListExpiry(part.scan.earliestExpiry, t) {
+			needsPrimaries = true
+		}
+	}
+
+	// The page would grow without that one secondary, and could meet such a value at the next. So all of them give way.
+	if needsPrimaries {
+		for _, part := range l.parts {
+			if part.scan != nil && !part.before.view.Serving {
+				invalid = append(invalid, part.id)
+			}
 		}
 	}
 	return invalid
@@ -177,6 +190,7 @@ func (l *localList) scan(partitions []partition.ID) (listing.Page, error) {
 		}
 	}()
 
+	began := l.now()
 	keys := storage.NewScanRange(l.query.Range(), l.query.Reverse)
 	for _, id := range partitions {
 		from, ok := l.load(id)
@@ -200,7 +214,12 @@ func (l *localList) scan(partitions []partition.ID) (listing.Page, error) {
 			s.Close()
 		default:
 			times := listing.Expiry{ExpiredUpTo: shown.ExpiredUpTo, Now: from.state.LoggedNow()}
-			sources = append(sources, &replicaScan{Scan: s, id: id, lineage: shown.Lineage, times: times})
+			if from.hasView() && from.view.Serving && !l.query.Stale {
+				times.Now = max(from.view.LoggedAt(began), recent.LoggedAt)
+			}
+			scan := &replicaScan{Scan: s, id: id, lineage: shown.Lineage, times: times}
+			l.parts[len(l.parts)-1].scan = scan
+			sources = append(sources, scan)
 		}
 	}
 	return listing.Merge(l.query, sources)
@@ -212,12 +231,15 @@ type replicaScan struct {
 	id      partition.ID
 	lineage uint32
 	times   listing.Expiry // the times at the start of the scan
+
+	earliestExpiry entry.LoggedTime // among the values that the page has relied on; or entry.Never
 }
 
 // Expiry implements listing.Source.
 func (s *replicaScan) Expiry() listing.Expiry {
 	e := s.times
 	e.At = s.Expires()
+	s.earliestExpiry = e.Earliest(s.earliestExpiry)
 	return e
 }
 

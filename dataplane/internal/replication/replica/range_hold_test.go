@@ -107,3 +107,18 @@ func TestRangeHoldDelaysExpiryUntilItsLimit(t *testing.T) { // S4, B3
 	c.want("get", NotFound)
 	c.wantResume(7, HoldOver)
 }
+
+// The secondary may not have applied the Prepare yet, although its transaction has committed at the home.
+func TestSecondaryWithLockServesNoSnapshot(t *testing.T) { // S2
+	t.Parallel()
+	c := newServingCluster(t)
+	c.ask(c.step("prepare", Prepare, 1, "a"), Voted)
+
+	secondary := c.nodes["n2"].view
+	if !secondary.MayList(false /* isSnapshot */) {
+		t.Error("the secondary serves no list at all")
+	}
+	if secondary.MayList(true /* isSnapshot */) {
+		t.Error("the secondary serves a snapshot")
+	}
+}

@@ -122,6 +122,13 @@ func (v *View) IsUnexpired(expires entry.LoggedTime, now Time) bool {
 	return expires > entry.LoggedTime(v.horizon.Load())
 }
 
+// MayListExpiry reports whether a list may rely on this replica's clock for a value with that expiry. The estimate of a
+// secondary lags behind, so it leaves a value that may have expired to the primary (S5). The reader calls MayListExpiry
+// as it would call IsUnexpired.
+func (v *View) MayListExpiry(expires entry.LoggedTime, now Time) bool {
+	return v.Serving || expires == entry.Never || v.IsUnexpired(expires, now)
+}
+
 // renew sets the times of a lease or a grant. A reader that sees an expiry must find a horizon that covers it, which is
 // why the expiry is stored last and the horizon never decreases.
 func (v *View) renew(until, origin Time, horizon entry.LoggedTime) {
