@@ -28,8 +28,8 @@ type faultsCommand struct {
 	Partitions int           `default:"16" help:"Partitions."`
 	Clients    int           `default:"24" help:"Clients, each with one request at a time."`
 	Readers    int           `default:"1" help:"Further clients for each node, which only read there, also while the node is paused or cut off."`
-	Lists      int           `default:"6" help:"Further clients, which list, and send batches and transactions."`
-	Redis      int           `default:"6" help:"Further clients, which send Redis commands and pipelines to both Redis ports."`
+	Lists      int           `default:"6" help:"Further clients, which list, and send batches and transactions. Half as many again list with the Go client."`
+	Redis      int           `default:"6" help:"Further clients, which send Redis commands and pipelines to both Redis ports. Two more check DBSIZE and KEYS, unless this is 0."`
 	Tellers    int           `default:"4" help:"Further clients, which make transfers between 1,000 accounts without hash tags. Half of them use Redis, unless -redis is 0."`
 	Watches    int           `default:"8" help:"Clients that watch keys, and continue at other nodes."`
 	Backups    int           `help:"Make one backup after another, and check that each is from one point in time. The faults continue until there are this many backups."`
@@ -145,6 +145,8 @@ const (
 	numberWriter     = 6001
 	firstRedis       = 7001
 	firstTeller      = 8001
+	firstLister      = 9000 // the first two listers know all nodes
+	firstTokenClient = 10_000
 )
 
 // faultsTest injects faults under load, and checks the whole history at the end.
@@ -161,7 +163,10 @@ func (t *faultsTest) run(ctx context.Context) error {
 	t.workload = &workload.Workload{
 		Nodes: t.cluster.Nodes, Start: t.start, History: t.history, Prefix: "chaos", Keys: f.Keys, Pause: f.Pause,
 		HasGroups: true, IsReachable: t.isReachable, Certificates: t.cluster.Client,
-		LacksOrder: t.lacksOrder, LacksExactWatch: t.lacksExactWatch.Load,
+		LacksOrder: t.lacksOrder, LacksExactWatch: t.lacksExactWatch.Load, HasSnapshots: t.hasSnapshots.Load,
+	}
+	if err := t.expectSnapshots(ctx); err != nil {
+		return err
 	}
 	if !t.only.isLong { // large values would change the disks' free space, and cause failovers on a busy machine
 		t.workload.LargeOneIn = f.Large
@@ -196,6 +201,7 @@ func (t *faultsTest) run(ctx context.Context) error {
 	if t.ledger != nil {
 		fmt.Println(t.ledger.Summarize(t.start))
 	}
+	fmt.Println(&t.workload.Checked)
 	findings := workload.Check(operations, streams, f.Partitions, f.CheckTimeout, filepath.Join(t.dir, visualizationFile))
 	err = errors.Join(err, checkFindings(os.Stdout, findings))
 	if f.Longest != noLimit {
@@ -243,6 +249,7 @@ func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 		for i := range t.flags.Tellers {
 			load.Go(func() error { return runTeller(loading, t.workload, t.ledger, firstTeller+i, t.flags.Seed) })
 		}
+		t.startListers(loading, &load)
 		b := &backups{nemesis: t.nemesis, nodes: t.cluster.Nodes, numbers: newNumberClient(t.flags.Partitions, 0)}
 		if t.flags.Backups > 0 {
 			load.Go(func() error { return b.numbers.run(loading, t.nemesis) })
@@ -329,6 +336,9 @@ func (t *faultsTest) checkEnough() error {
 	if n := countAcknowledged(t.history.Operations()); n < wantWrites || len(t.faults) < wantFaults {
 		return inconclusive("%d acknowledged writes and %d faults, want at least %d and %d", n, len(t.faults), wantWrites, wantFaults)
 	}
+	if err := t.checkEnoughLists(t.flags, int64(wantFaults)); err != nil && !t.only.isLong {
+		return err
+	}
 	return t.checkEnoughTransfers(wantFaults, t.flags.Redis > 0 && t.flags.Tellers > 1)
 }
 
@@ -340,6 +350,8 @@ func (t *faultsTest) checkEnoughOfEach(f *workload.Findings) error {
 		return inconclusive("%d pages of lists, %d reads of keys that are written together, "+
 			"%d transactions and %d operations in batches, want at least %d of each",
 			f.Pages, f.GroupReads, f.Transactions, f.BatchOperations, want)
+	case t.flags.Lists > 0 && t.hasSnapshots.Load() && f.Snapshots < want:
+		return inconclusive("%d snapshots, want at least %d", f.Snapshots, want)
 	case t.flags.Redis > 0 && min(f.RedisTransactions, f.Pipelined) < want:
 		return inconclusive("%d Redis transactions and %d Redis commands in pipelines, want at least %d of each", f.RedisTransactions, f.Pipelined, want)
 	case t.flags.Redis > 1 && f.AcrossSlots < want: // the second client uses the standalone port

@@ -54,9 +54,10 @@ type nemesis struct {
 	power            powerLosses
 	damaged          []*cluster.Member // processes with damaged files
 
-	// An upgrade may begin with a release that promises Redis clients less: see the fields of workload.Workload.
+	// An upgrade may begin with a release that promises clients less: see the fields of workload.Workload.
 	unordered       sync.Map // its keys are the members that may run such a release
 	lacksExactWatch atomic.Bool
+	hasSnapshots    atomic.Bool
 
 	mu          sync.Mutex // two faults may be injected at the same time
 	faults      []*fault

@@ -31,7 +31,7 @@ type observeCommand struct {
 	targetFlags
 	Duration     time.Duration `default:"1m" help:"How long the clients run. Ctrl-C stops them early, and still gives a verdict."`
 	Prefix       string        `default:"chaos/" help:"The run uses only keys with this prefix, followed by a random name, and deletes them afterwards."`
-	Clients      int           `default:"12" help:"Clients for single keys. Half as many send transactions, batches and lists."`
+	Clients      int           `default:"12" help:"Clients for single keys. Two thirds as many send transactions, batches and lists."`
 	Pause        time.Duration `default:"15ms" help:"Mean time between two requests of a client."`
 	Recovery     time.Duration `default:"1m" help:"How long the cluster may take to serve all keys again after the clients have stopped."`
 	Dir          string        `help:"Directory for the history. Default: a temporary directory, which is kept unless the cluster passes."`
@@ -125,7 +125,7 @@ type observation struct {
 // checkAccess reports missing permissions before the clients could mistake them for faults. It leaves no key behind.
 func (o *observation) checkAccess(ctx context.Context) error {
 	kv := o.target.client
-	for item, err := range kv.List(ctx, o.prefix) {
+	for item, err := range kv.List(ctx, o.prefix, client.PerKey(), client.PageSize(1)) {
 		if err != nil {
 			return err
 		}
@@ -153,6 +153,10 @@ func (o *observation) run(ctx context.Context, dir string) error {
 		Nodes: o.target.servers, IsReachable: o.target.responds, Certificates: o.target.certificates, Token: o.target.token,
 		Scope: o.prefix + "keys/", Prefix: o.prefix + "keys/k", Keys: observedKeys,
 		Start: time.Now(), History: recorder, Pause: o.flags.Pause,
+		HasSnapshots: func() bool { return o.target.version >= snapshotVersion },
+	}
+	if !o.workload.HasSnapshots() {
+		fmt.Fprintf(o.out, "The cluster version is %d, so lists need not be snapshots.\n", o.target.version)
 	}
 	seed := mathrand.Uint64()
 	fmt.Fprintf(o.out, "For %v, clients use the keys under %q. Kill, pause, disconnect and restart servers now.\n",
@@ -174,6 +178,7 @@ func (o *observation) run(ctx context.Context, dir string) error {
 	operations := recorder.Operations()
 	printSummary(o.out, operations, took)
 	fmt.Fprintln(o.out, o.ledger.Summarize(o.workload.Start))
+	fmt.Fprintln(o.out, &o.workload.Checked)
 	findings := workload.Check(operations, streams, o.target.partitions, o.flags.CheckTimeout, filepath.Join(dir, visualizationFile))
 	errFindings := checkFindings(o.out, findings)
 	o.printAvailability(operations)
@@ -206,6 +211,7 @@ func (o *observation) load(ctx context.Context, seed uint64) error {
 	}
 	for i := range max(1, o.flags.Clients/6) {
 		load.Go(func() error { return runTeller(ctx, w, o.ledger, firstTeller+i, seed) })
+		load.Go(func() error { return runLister(ctx, w, o.ledger, firstLister+i, seed) })
 	}
 
 	for shown := 0; wait.Sleep(ctx, progressInterval); {
@@ -288,6 +294,12 @@ func (o *observation) checkEnough(operations []history.Operation, f *workload.Fi
 	if min(f.Transactions, transfers, f.Pages, f.Watches.Changes) < minObservedOfEach {
 		return inconclusive("%d transactions, %d transfers, %d pages of lists and %d changes in watches, want at least %d of each",
 			f.Transactions, transfers, f.Pages, f.Watches.Changes, minObservedOfEach)
+	}
+
+	checked := &o.workload.Checked
+	if o.workload.HasSnapshots() && min(int64(f.Snapshots), checked.Accounts.Load()) < minObservedOfEach {
+		return inconclusive("%d snapshots of keys and %d of accounts, want at least %d of each",
+			f.Snapshots, checked.Accounts.Load(), minObservedOfEach)
 	}
 	return nil
 }

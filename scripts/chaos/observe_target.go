@@ -16,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -45,6 +46,7 @@ type target struct {
 	token        *client.Token // nil if there is none
 	client       *client.Client
 	partitions   int
+	version      partition.ClusterVersion // the cluster version when the run began
 
 	isSilent map[*cluster.Member]*atomic.Bool // the server has not responded to the last probe
 	failures atomic.Int64                     // how often a server has become silent
@@ -98,6 +100,12 @@ func (f *targetFlags) connect(ctx context.Context) (_ *target, err error) {
 	if t.partitions = len(m.Partitions); t.partitions == 0 {
 		return nil, fmt.Errorf("the cluster at %s still waits for its nodes; run holdfast wait-ready first", addresses[0])
 	}
+
+	described, err := t.client.Cluster(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("read the cluster version: %w", err)
+	}
+	t.version = described.ClusterVersion
 	return t, nil
 }
 

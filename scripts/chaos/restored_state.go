@@ -41,7 +41,7 @@ func (s *restoredState) read(ctx context.Context, from *client.Client, prefix st
 	s.page = history.Page{IsRestored: true}
 	s.accounts = ledger.State{}
 	var numbers []int64
-	for listed, err := range from.List(ctx, prefix, client.WithValues()) {
+	for listed, err := range from.List(ctx, prefix, client.WithValues(), client.PerKey()) {
 		if err != nil {
 			return fmt.Errorf("list %s: %w", s.name, err)
 		}

@@ -14,10 +14,7 @@ import (
 
 // runTeller makes transfers across partitions until ctx is done.
 func runTeller(ctx context.Context, w *workload.Workload, l *ledger.Ledger, number int, seed uint64) error {
-	if err := w.RunTeller(ctx, l, number, seed); err != nil {
-		return violation("teller %d at %.1f s: %v", number, time.Since(w.Start).Seconds(), err)
-	}
-	return nil
+	return asViolation(w, number, w.RunTeller(ctx, l, number, seed))
 }
 
 // checkAccounts checks a recovered cluster whose tellers have stopped. No lock or commit record may remain, and all

@@ -164,12 +164,17 @@ func (u *upgrade) run(ctx context.Context) error {
 		if err := u.roll(ctx, &u.new, u.new.clusterVersion); err != nil { // each process reads what it has written in the new formats
 			return err
 		}
-		u.lacksExactWatch.Store(false) // only now is it certain that every node knows the new cluster version
+		// Only now is it certain that every node knows the new cluster version.
+		u.lacksExactWatch.Store(false)
+		u.hasSnapshots.Store(u.new.clusterVersion >= snapshotVersion)
 		if err := u.checkOldIsRejected(ctx); err != nil {
 			return err
 		}
 	}
 	if err := u.checkRestore(ctx); err != nil {
+		return err
+	}
+	if err := u.awaitLists(ctx); err != nil {
 		return err
 	}
 	if u.flags.Faults {
@@ -373,18 +378,19 @@ func (u *upgrade) wantRejection(ctx context.Context, m *cluster.Member) error {
 	return nil
 }
 
-// checkNoRequestFailed checks the requests of the HTTP clients that know all nodes. The others also ask nodes that are
-// down, and the Redis clients retry no command after a node has closed their connection.
+// checkNoRequestFailed checks the requests of the HTTP clients and listers that know all nodes. The others also ask nodes
+// that are down, and the Redis clients retry no command after a node has closed their connection.
 func checkNoRequestFailed(operations []history.Operation, clients int) error {
 	count := 0
 	for i := range operations {
 		o := &operations[i]
-		if o.Client > clients || !workload.KnowsAllNodes(o.Client) {
+		isLister := o.Client >= firstLister && o.Client < firstTokenClient
+		if (o.Client > clients && !isLister) || !workload.KnowsAllNodes(o.Client) {
 			continue
 		}
 		count++
 		if o.Outcome != history.Applied && o.Outcome != history.ConditionFailed {
-			return violation("a request failed at %.1f s: %s: %s", o.Call.Seconds(), o.Key, o.Detail)
+			return violation("a request failed at %.1f s: %s: %s", o.Call.Seconds(), cmp.Or(o.Key, string(o.Kind)), o.Detail)
 		}
 	}
 	if count == 0 {
