@@ -105,6 +105,8 @@ func (w *watcher) synced(positions map[int]uint64) {
 		case !wantsValue && !has:
 		case wantsValue && has && got == want.sequence:
 		case want != nil && !has && w.log.mayBeRemoved(k, span{want.sequence, at}):
+		case wantsValue && !has && k.mayHaveExpired(want):
+			w.omitted[name] = true
 		case want == nil:
 			w.fail("it is synced at sequence %d of partition %d with %s from sequence %d", at, k.partition, name, got)
 		default:

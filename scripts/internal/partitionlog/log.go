@@ -42,6 +42,7 @@ type change struct {
 	key          string
 	isRemoval    bool // the key has no value now
 	hasValue     bool // value is known
+	isLasting    bool // the value is known to have no TTL
 	value        string
 	acknowledged *history.Operation // nil unless the writer received a response with the sequence
 }
@@ -150,6 +151,7 @@ func (l *Log) addOperation(o *history.Operation) {
 		}
 		if part.WritesValue() {
 			c.value = part.Value
+			c.isLasting = part.TTL == 0 && !part.KeepTTL
 		}
 
 		if part.IsWrite() {
@@ -221,6 +223,7 @@ func (l *Log) merge(k *key) {
 			m.hasValue = c.hasValue
 			m.value = c.value
 		}
+		m.isLasting = m.isLasting || c.isLasting
 		m.acknowledged = cmp.Or(m.acknowledged, c.acknowledged)
 	}
 	k.changes = merged
@@ -250,6 +253,10 @@ func (k *key) at(sequence uint64) (newest, next *change) {
 	}
 	return newest, next
 }
+
+// mayHaveExpired reports whether the value of a change may have a TTL. Lists and initial contents omit an expired
+// value before its deletion is in the log.
+func (k *key) mayHaveExpired(c *change) bool { return k.isExpiring && !c.isLasting }
 
 // mayBeRemoved reports whether the key may have been removed in a range, although no removal is known.
 func (l *Log) mayBeRemoved(k *key, s span) bool {

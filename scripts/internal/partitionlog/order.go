@@ -260,7 +260,7 @@ func (l *Log) position(a *response) (position uint64, wrong string) {
 			k := l.keys[r.key]
 			newest, _ := k.at(position)
 			if r.sequence == 0 {
-				absent, ok := l.absentFrom(k, position)
+				absent, ok := l.absentFrom(k, position, a.operation.Page != nil)
 				if !ok || absent >= a.high {
 					return 0, fmt.Sprintf("it has no %s, which has a value from sequence %d on", r.key, newest.sequence)
 				}
@@ -275,9 +275,9 @@ func (l *Log) position(a *response) (position uint64, wrong string) {
 	return position, ""
 }
 
-// absentFrom returns the first position, starting at the given one, at which a key may be absent. It returns false if
-// the key is known to keep a value forever.
-func (l *Log) absentFrom(k *key, position uint64) (uint64, bool) {
+// absentFrom returns the first position, starting at the given one, at which a key may be absent from a read or
+// a list. It returns false if the key is known to keep a value forever.
+func (l *Log) absentFrom(k *key, position uint64, isList bool) (uint64, bool) {
 	newest, next := k.at(position)
 	for newest != nil && !newest.isRemoval {
 		end := uint64(math.MaxUint64)
@@ -286,7 +286,7 @@ func (l *Log) absentFrom(k *key, position uint64) (uint64, bool) {
 		}
 
 		// An expiry, or a delete of unknown outcome, may have removed the value without anyone learning the sequence.
-		if l.mayBeRemoved(k, span{newest.sequence, end}) {
+		if l.mayBeRemoved(k, span{newest.sequence, end}) || (isList && k.mayHaveExpired(newest)) {
 			break
 		}
 		if next == nil {

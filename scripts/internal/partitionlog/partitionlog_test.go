@@ -142,6 +142,45 @@ func TestDeleteInSharedCommit(t *testing.T) {
 	}
 }
 
+func TestExpiredValueIsOmittedBeforeItsDeletion(t *testing.T) {
+	t.Parallel()
+	expiring := func(sequence int) history.Operation {
+		o := put("a", sequence)
+		o.TTL = time.Millisecond
+		return o
+	}
+	deletion := history.Operation{Kind: history.Delete, Key: "a", Outcome: history.Unknown}
+
+	for name, c := range map[string]struct {
+		second              history.Operation
+		next                string // the event that follows initial contents without the value
+		wantList, wantWatch string
+	}{
+		"it expires":         {expiring(2), "delete a 4 expired", "", ""},
+		"it is created anew": {expiring(2), "put a 4 created", "", ""},
+		"it is replaced":     {expiring(2), "put a 4", "", "the client had a value: false"},
+		"it is deleted":      {expiring(2), "delete a 4 deleted", "", "the client had a value: false"},
+		"it has no TTL":      {put("a", 2), "put a 4 created", "has no a", "with a from sequence 0"},
+	} {
+		operations := []history.Operation{
+			at(0, 1, expiring(1)), at(2, 3, c.second), at(4, 5, list()), at(10, 11, deletion), at(10, 11, put("e", 3)),
+		}
+		if strings.HasPrefix(c.next, "put") {
+			operations = append(operations, at(12, 13, put("a", 4)))
+		}
+		streams := []*Stream{{Messages: []Message{message(8, "synced", "@2"), message(12, "put e 3 created"), message(14, c.next)}}}
+
+		l := New(4, operations, streams)
+		l.partitions[PartitionOf("a", 4)].followed = []span{{0, 4}}
+		l.CheckOrder(operations, streams)
+		compare(t, name+", in a list", l.Violations, c.wantList)
+
+		l.Violations = nil
+		l.CheckWatches(streams)
+		compare(t, name+", in a watch", l.Violations, c.wantWatch)
+	}
+}
+
 func compare(t *testing.T, name string, violations []string, want string) {
 	t.Helper()
 	got := strings.Join(violations, "\n")

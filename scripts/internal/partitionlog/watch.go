@@ -26,6 +26,7 @@ type watcher struct {
 	isSynced bool
 	hasAll   bool              // the watch began with all keys, so have is complete
 	have     map[string]uint64 // the sequence of each key's value
+	omitted  map[string]bool   // the initial contents lacked these keys' values, so their next change must show an expiry
 	newest   map[int]uint64    // by partition: the last change that the client has seen
 	upTo     map[int]uint64    // by partition: all changes up to there were seen in this stream
 	shown    map[int][]string  // by partition: keys whose changes at upTo were seen
@@ -114,6 +115,7 @@ func (w *watcher) restart() {
 	w.isSynced = false
 	w.hasAll = true
 	w.have = map[string]uint64{}
+	w.omitted = map[string]bool{}
 	w.newest = map[int]uint64{}
 	w.last = map[int]uint64{}
 	w.upTo = map[int]uint64{}
@@ -241,7 +243,8 @@ func (w *watcher) change(m *Message, e *Event) {
 
 	_, had := w.have[e.Key]
 	isLive := w.isSynced && isNew
-	deletesNothing := e.Type == "delete" && !had
+	endsOmitted := w.omitted[e.Key] && e.Reason == "expired"
+	deletesNothing := e.Type == "delete" && !had && !endsOmitted
 	wrongCreated := e.Type == "put" && e.Created == had
 	contradictsClient := deletesNothing || wrongCreated
 	if isLive && w.hasAll && contradictsClient {
@@ -252,6 +255,7 @@ func (w *watcher) change(m *Message, e *Event) {
 		return // a stream replays what follows its cursor
 	}
 
+	delete(w.omitted, e.Key)
 	w.have[e.Key] = e.Sequence
 	if e.Type == "delete" {
 		delete(w.have, e.Key)
