@@ -63,6 +63,13 @@ var faultBugs = []bug{
 	{name: "torn-transfer", noticedBy: "kill everything", tellers: 16, edits: recoveryAborts},
 	{name: "torn-read", noticedBy: "restart node", tellers: 16, edits: edit("dataplane/internal/replication/twophase/read.go",
 		"if isUnchanged {", "if isUnchanged || true {")},
+	// These break rules S1, S2 and S5 of snapshots.
+	{name: "list-misses-writes", noticedBy: "delay", edits: edit("dataplane/internal/kv/listing/snapshot.go",
+		"return !s.query.precedes(page.Changes.Written, keys) && ", "return ")},
+	{name: "list-misses-locks", noticedBy: "restart node", tellers: 16, edits: edit("dataplane/internal/kv/listing/snapshot.go",
+		" && !s.query.precedes(page.Changes.Locked, keys)", "")},
+	{name: "expired-listed", noticedBy: "change weight", edits: edit("dataplane/internal/kv/listing/snapshot.go",
+		"if len(overdue) == 0 {", "if true {")},
 	{name: "kept-commit-record", noticedBy: "kill everything", tellers: 16, edits: edit("dataplane/internal/replication/twophase/recover.go",
 		"d.then(d.forget)\n\treturn d", "d.then(ignore)\n\treturn d")},
 	{name: "long-pause", noticedBy: "stale requests", edits: edit("transport/httpguard/pause.go",

@@ -100,11 +100,13 @@ func observeThrough(t *testing.T, handler http.Handler, enough int) (output stri
 			kind = "put"
 		} else if strings.Contains(r.Header.Get("Idempotency-Key"), "receipts") {
 			kind = "transfer"
+		} else if strings.HasSuffix(r.URL.Query().Get("prefix"), "account-0-") {
+			kind = "accounts"
 		}
 		mu.Lock()
 		defer mu.Unlock()
 		served[kind]++
-		if min(served["put"]/20, served["transfer"], served["POST /v1/txn"]/3, served["GET /v1/kv"]) >= enough {
+		if min(served["put"]/20, served["transfer"], served["POST /v1/txn"]/3, served["GET /v1/kv"], served["accounts"]) >= enough {
 			interrupt()
 		}
 	}))
@@ -199,8 +201,21 @@ func servingStaleReads(node http.Handler) http.Handler {
 	})
 }
 
+// tearingLists omits half of the accounts from each list of a group, so that the list shows half of some transfers.
+func tearingLists(node http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if query := r.URL.Query(); strings.Contains(query.Get("prefix"), "account-") {
+			query.Set("after", query.Get("prefix")+"4")
+			r.URL.RawQuery = query.Encode()
+		}
+		node.ServeHTTP(w, r)
+	})
+}
+
 func TestObserveNoticesPlantedFaults(t *testing.T) {
-	for name, plant := range map[string]func(http.Handler) http.Handler{"lost write": losingWrites, "stale read": servingStaleReads} {
+	for name, plant := range map[string]func(http.Handler) http.Handler{
+		"lost write": losingWrites, "stale read": servingStaleReads, "torn list": tearingLists,
+	} {
 		t.Run(name, func(t *testing.T) {
 			kv, node := startOwnCluster(t)
 			_, err := kv.Put(t.Context(), "ready", nil)
