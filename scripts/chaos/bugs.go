@@ -58,8 +58,8 @@ var faultBugs = []bug{
 	// The bug shows only if a whole write fits between the replies of two nodes, so one node is slow.
 	{name: "no-hold", noticedBy: "restart node", backups: 50, edits: append(
 		edit("dataplane/internal/replication/replica/commit.go", "case r.hold.isActive():", "case r.hold.isActive() && false:"),
-		edit("dataplane/backups.go", "return n.replicas.executors.Hold(q)",
-			`if n.Self() == "n2" { <-time.After(100 * time.Millisecond) }; return n.replicas.executors.Hold(q)`)...)},
+		edit("dataplane/backups.go", "replies := n.replicas.executors.Hold(q)",
+			`if n.Self() == "n2" { <-time.After(100 * time.Millisecond) }; replies := n.replicas.executors.Hold(q)`)...)},
 	{name: "torn-transfer", noticedBy: "kill everything", tellers: 16, edits: recoveryAborts},
 	{name: "torn-read", noticedBy: "restart node", tellers: 16, edits: edit("dataplane/internal/replication/twophase/read.go",
 		"if isUnchanged {", "if isUnchanged || true {")},
