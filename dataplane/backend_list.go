@@ -1,6 +1,7 @@
 package dataplane
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,7 +57,8 @@ func (r *router) listLocal(
 
 	page, unserved, err := r.listFromCache(ctx, q, partitions)
 	if errors.Is(err, storage.ErrCold) {
-		// The page requires the disk. If the queue does not run the read in time, err remains ErrCold.
+		// The page requires the disk, or skips very many expired values. If the queue does not run the read in time,
+		// err remains ErrCold.
 		deadline, _ := ctx.Deadline()
 		queue := r.replicas.cold.Lists
 		if q.IsKey {
@@ -125,15 +127,14 @@ func (r *router) DeleteExpired(ctx context.Context, keys [][]byte) error {
 		})
 	}
 
+	var failure error
 	for range keys {
 		select {
 		case err := <-results:
-			if err != nil {
-				return err
-			}
+			failure = cmp.Or(failure, err)
 		case <-ctx.Done():
-			return errors.New("an expired value was not deleted in time")
+			return errors.New("the deletion of an expired value has not committed")
 		}
 	}
-	return nil
+	return failure
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/redistest"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -181,16 +182,82 @@ func TestListWaitsForLockInsteadOfHolding(t *testing.T) {
 	})
 }
 
+// renameKeys creates eight keys, and renames them back and forth until stop is called.
+func (c *testCluster) renameKeys(maxPause time.Duration) (stop func()) {
+	var conns []*redistest.Conn
+	for i := range 8 {
+		conns = append(conns, c.dialRedis("n1"))
+		c.runRedis(conns[i], fmt.Sprintf("SET %da 1 -> +OK", i))
+	}
+	return repeat(len(conns), func(i int) {
+		<-time.After(rand.N(maxPause))
+		c.runRedis(conns[i], fmt.Sprintf("RENAME %[1]da %[1]db -> +OK\nRENAME %[1]db %[1]da -> +OK", i))
+	})
+}
+
+func withRedisPort(c *Config) { c.RedisAddr = "127.0.0.1:0" }
+
+// A Redis command has less than 3 s, which the rounds of a hold and the rest before it must fit into.
+func TestCountsSucceedAcrossRegions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const oneWay = 75 * time.Millisecond
+		c := newConfiguredCluster(t, 5, 8, withRedisPort)
+		c.delayLinks(oneWay)
+		defer c.renameKeys(oneWay)()
+
+		var counters sync.WaitGroup
+		for _, at := range []partition.NodeID{"n2", "n3", "n4"} {
+			conn := c.dialRedis(at)
+			counters.Go(func() {
+				for range 15 {
+					<-time.After(rand.N(2 * time.Second))
+					c.runRedis(conn, "DBSIZE -> :8")
+				}
+			})
+		}
+		counters.Wait()
+	})
+}
+
+// The sweep is always a little behind, so each KEYS meets overdue values on its later pages.
+func TestKeysKeepsItsSnapshotWhileValuesExpire(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 3, 16, withRedisPort)
+		c.delayLinks(time.Millisecond)
+		conn := c.dialRedis("n1")
+		var fill strings.Builder
+		for i := range 4000 {
+			fmt.Fprintf(&fill, "SET m%d%s x -> +OK\n", i, strings.Repeat("x", 900))
+		}
+		for i := range 400 {
+			fmt.Fprintf(&fill, "SET s%d x PX %d -> +OK\n", i, 500+3*i)
+		}
+		for lines := range slices.Chunk(slices.Collect(strings.Lines(fill.String())), 50) {
+			if err := conn.RunPipeline(strings.Join(lines, "")); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		c.runRedis(conn, "SET a! 1 -> +OK")
+		defer repeat(1, func(int) { c.runRedis(conn, "RENAME a! z! -> +OK\nRENAME z! a! -> +OK") })()
+		<-time.After(500 * time.Millisecond)
+
+		lister := c.dialRedis("n2")
+		for began := time.Now(); time.Since(began) < time.Second; {
+			if reply, err := lister.Do("KEYS", "*!"); err != nil || len(reply.Items) != 1 {
+				t.Fatalf("got %v, %v, want one key", reply, err)
+			}
+			<-time.After(rand.N(20 * time.Millisecond))
+		}
+	})
+}
+
 func TestOnlySnapshotsCauseHolds(t *testing.T) {
 	withRedisCluster(t, func(t *testing.T, c *testCluster) {
 		c.delayLinks(time.Millisecond)
-		c.runRedis(c.dialRedis("n1"), "MSET 0a 1 1a 1 2a 1 3a 1 4a 1 5a 1 6a 1 7a 1 -> +OK")
-		var renamers [8]func()
-		for i := range renamers {
-			conn := c.dialRedis("n1")
-			renamers[i] = func() { c.runRedis(conn, fmt.Sprintf("RENAME %[1]da %[1]db -> +OK\nRENAME %[1]db %[1]da -> +OK", i)) }
-		}
-		defer repeat(len(renamers), func(i int) { renamers[i]() })()
+		defer c.renameKeys(time.Millisecond)()
 
 		conn := c.dialRedis("n2")
 		for range 10 {
@@ -211,8 +278,8 @@ func TestOnlySnapshotsCauseHolds(t *testing.T) {
 
 		for range 20 {
 			c.runRedis(conn, "DBSIZE -> :8")
-			if reply, err := conn.Do("KEYS", "*"); err != nil || len(reply.Items) != len(renamers) {
-				t.Errorf("KEYS: got %v, %v, want %d keys", reply, err, len(renamers))
+			if reply, err := conn.Do("KEYS", "*"); err != nil || len(reply.Items) != 8 {
+				t.Errorf("KEYS: got %v, %v, want 8 keys", reply, err)
 			}
 			<-time.After(time.Millisecond)
 		}

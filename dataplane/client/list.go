@@ -64,7 +64,7 @@ const maxPageSize = 10_000
 func PageSize(items int) Option { return newOption("PageSize", fieldLimit, strconv.Itoa(items)) }
 
 // PerKey makes a List give up its snapshot. Each key is still current, but a page may show a part of a transaction.
-// In return, the list never pauses a writer, and never waits for a transaction. Use it to walk over unrelated keys.
+// In return, the list never pauses a writer, and does not fail because of a lock. Use it to walk over unrelated keys.
 func PerKey() Option { return newOption("PerKey", fieldConsistency, perKey) }
 
 const perKey = "per_key"

@@ -116,7 +116,7 @@ func (w *world) list(n *node, q listing.Query, done func(error)) {
 	}
 
 	if w.chance(0.5) {
-		l.latency = 60 * time.Millisecond
+		l.latency = w.between(50*time.Millisecond, 120*time.Millisecond)
 	}
 
 	// Some lists cover only a part of the partitions, as with a hash tag or at the cluster port.
@@ -164,19 +164,19 @@ func (l *lister) run() error {
 		if err != nil {
 			return err
 		}
-		if l.query.At != nil && page.At != l.query.At {
+		if l.query.Previous != nil && page.At != l.query.Previous {
 			l.w.coverage[listSnapshotsLost]++
 			return nil
 		}
 
 		l.w.coverage[listsMade]++
-		if l.query.At != nil {
+		if l.query.Previous != nil {
 			l.w.coverage[listSnapshotsContinued]++
 		}
 		result.add(&page)
 		result.check()
 
-		if l.query.Advance(&page); !page.More || l.query.At == nil {
+		if l.query.Advance(&page); !page.More || l.query.Previous == nil {
 			return nil
 		}
 	}
@@ -190,6 +190,9 @@ func (l *lister) await(wait waitFunc) bool {
 
 // Age implements listing.Reader.
 func (l *lister) Age() time.Duration { return l.p.now().Sub(l.began) }
+
+// TimeLeft implements listing.Reader.
+func (l *lister) TimeLeft() time.Duration { return listTimeout - l.Age() }
 
 // Sleep implements listing.Reader.
 func (l *lister) Sleep(d time.Duration) bool {

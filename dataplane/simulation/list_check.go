@@ -20,8 +20,9 @@ type listResult struct {
 	startMoment uint64
 	clocks      map[partition.ID]primaryClock // the clocks of the serving primaries when the list began
 
-	items []listing.Item
-	more  bool
+	items     []listing.Item
+	more      bool
+	firstPage []listing.Item
 }
 
 type primaryClock struct {
@@ -44,6 +45,9 @@ func (w *world) newListResult(q listing.Query, partitions []partition.ID) *listR
 }
 
 func (r *listResult) add(page *listing.Page) {
+	if len(r.items) == 0 {
+		r.firstPage = page.Items
+	}
 	r.items = append(r.items, page.Items...)
 	r.more = page.More
 }
@@ -158,11 +162,11 @@ func (t *groundTruth) expiryOf(k *key, sequence uint64) entry.LoggedTime {
 	return versions[len(versions)-1].write.Expires
 }
 
-// checkUnexpired checks that a snapshot has no value whose TTL had ended before the call. A change of the primary may
-// set the logged time back, so it ends this check for its partition.
+// checkUnexpired checks that the first page has no value whose TTL had ended before the call. A change of the primary
+// may set the logged time back, so it ends this check for its partition.
 func (r *listResult) checkUnexpired(moment uint64) {
 	w := r.w
-	for _, item := range r.items {
+	for _, item := range r.firstPage {
 		if item.IsPrefix || r.query.NamesOnly {
 			continue
 		}

@@ -17,7 +17,7 @@ var listRules = []rule{
 	{"S1 a write that a flush has taken goes unnoticed", violation.TornList, []edit{{listingDir + "cut.go",
 		"if !r.Reaches(shown.Sequence, c.covers) {", "if false {"}}},
 	{"S1 a later page continues a snapshot that covers only the first", violation.TornList, []edit{
-		{listingDir + "snapshot.go", "		if s.query.Continues {\n", "		if false {\n"},
+		{listingDir + "snapshot.go", "s.query.Continues && page.More", "false"},
 		{listingDir + "cut.go", "c.Exact != nil && c.Exact.Contains(key)", "c.Exact != nil"}}},
 	{"S2 a lock goes unnoticed", violation.TornList, []edit{{listingDir + "snapshot.go",
 		" && !s.query.precedes(page.Changes.Locked, keys)", ""}}},
@@ -36,7 +36,7 @@ var listRules = []rule{
 	{"S4 a scan keeps the writes after an exact cut", violation.TornList, []edit{{listingDir + "cut.go",
 		"			undo(write, replaced)\n", ""}}},
 	{"S5 a value is omitted by the clock alone", violation.TornList, []edit{{listingDir + "merge.go",
-		"if e.At <= e.ExpiredUpTo {", "if e.At <= e.Now {"}}},
+		"e.At <= e.ExpiredUpTo }", "e.At <= e.Now }"}}},
 	{"S5 a locked value is omitted", violation.TornList, []edit{{historyDir + "recent.go",
 		"upTo = min(upTo, lock.LoggedAt)", "upTo = max(upTo, lock.LoggedAt)"}}},
 	{"S5 a secondary relies on its own clock", violation.Expiry, []edit{{replicaDir + "read.go",

@@ -1,6 +1,7 @@
 package listing
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -33,21 +34,34 @@ type Reader interface {
 	Sleep(d time.Duration) bool
 	// Age returns the time since the request began.
 	Age() time.Duration
+	// TimeLeft returns the time until the request times out.
+	TimeLeft() time.Duration
 }
 
-// ErrNoSnapshot means that the request has timed out while its keys kept changing or stayed locked.
-var ErrNoSnapshot = errors.New("the keys kept changing or stayed locked, and no snapshot of them was possible in time")
+// ErrNoSnapshot means that the request has timed out, although a list that is no snapshot might have succeeded.
+var ErrNoSnapshot = errors.New("no snapshot was possible in time")
 
 const (
 	// lockPatience is how long a page waits for locks to end before it pauses writers.
 	lockPatience = 50 * time.Millisecond
 	// maxInterruptions is how often a page finds new writes before it pauses writers.
 	maxInterruptions = 3
+	// distantRead is the duration of a read from which on probes are not worth their round trips.
+	distantRead = 100 * time.Millisecond
+	// readsPerHold is roughly how many times as long as a read a hold and the read after it take.
+	readsPerHold = 4
 )
 
 // ReadPage returns a page of that many partitions. It implements Query.IsSnapshot and Query.OmitsExpired.
 func ReadPage(r Reader, q *Query, partitions int) (Page, error) {
 	s := search{reader: r, query: *q, partitions: partitions}
+	if q.IsSnapshot && q.Previous != nil {
+		if page, ok, err := s.continueSnapshot(q.Previous); ok || err != nil {
+			return page, err
+		}
+		s.query.Continues = false // a flush has taken a write that the page would have to undo
+	}
+
 	settled := map[string]bool{}
 	for {
 		page, err := s.read()
@@ -60,7 +74,7 @@ func ReadPage(r Reader, q *Query, partitions int) (Page, error) {
 		var overdue [][]byte
 		for _, key := range page.Overdue {
 			if q.precedes(key, s.rangeOf(&page)) && !settled[string(key)] {
-				overdue = append(overdue, key)
+				overdue = append(overdue, bytes.Clone(key)) // the key would keep its whole page in memory
 			}
 		}
 		if len(overdue) == 0 {
@@ -73,11 +87,10 @@ func ReadPage(r Reader, q *Query, partitions int) (Page, error) {
 				settled[string(key)] = true
 			}
 		case !q.IsSnapshot: // a walk over the keys must not stop at a partition that cannot commit
-			return page, nil
+			return s.read()
 		case !r.Sleep(maxBackoff):
 			return Page{}, fmt.Errorf("%w: %w", ErrNoSnapshot, err)
 		}
-		s.abandonPrevious()
 	}
 }
 
@@ -86,33 +99,23 @@ type search struct {
 	reader     Reader
 	query      Query
 	partitions int
+	readTime   time.Duration // how long the last read or probe took
 }
 
-// abandonPrevious gives up the snapshot of the previous page, if there is one.
-func (s *search) abandonPrevious() {
-	if s.query.At != nil {
-		s.query.At = nil
-		s.query.Continues = false
+// continueSnapshot reads a page at the cut of the previous one. ok is false if a replica has lost that state.
+func (s *search) continueSnapshot(cut *Cut) (page Page, ok bool, err error) {
+	if page, err = s.readAt(cut); err != nil || !s.isUnchanged(&page, s.query.Range()) {
+		return Page{}, false, err
 	}
+	cut.advance(&page)
+	page.At = cut
+	return page, true, nil
 }
 
 // read returns a page that may contain overdue values.
 func (s *search) read() (Page, error) {
 	if !s.query.IsSnapshot {
 		return s.readAt(nil)
-	}
-
-	if previous := s.query.At; previous != nil {
-		page, err := s.readAt(previous)
-		if err != nil {
-			return Page{}, err
-		}
-		if s.isUnchanged(&page, s.query.Range()) {
-			previous.advance(&page)
-			page.At = previous
-			return page, nil
-		}
-		s.abandonPrevious() // a flush has taken a write that the page would have to undo
 	}
 
 	cut, err := s.currentCut()
@@ -126,10 +129,15 @@ func (s *search) read() (Page, error) {
 
 	for tries := 0; ; tries++ {
 		keys := s.rangeOf(&page)
-		if s.query.Continues {
+		hasLaterPages := s.query.Continues && page.More
+		if hasLaterPages {
 			keys = s.query.Range()
 		}
-		if s.isUnchanged(&page, keys) {
+
+		// Later pages cannot have their overdue values deleted without losing the cut. They therefore need the cut of a
+		// hold, which settles the expiries of all partitions (S5).
+		needsHold := hasLaterPages && tries == 0
+		if s.isUnchanged(&page, keys) && !needsHold {
 			page.At = cut.exactFor(keys, &page)
 			return page, nil
 		}
@@ -139,14 +147,19 @@ func (s *search) read() (Page, error) {
 		if tries > 0 {
 			keys = s.query.Range()
 		}
-		if cut, err = s.exactCut(keys, &page); err == nil {
+		patience := lockPatience
+		if needsHold || s.readTime >= distantRead {
+			patience = 0
+		}
+
+		if cut, err = s.exactCut(keys, &page, patience); err == nil {
 			page, err = s.readAt(cut)
 		}
 		if errors.Is(err, ErrNoMemory) {
 			return Page{}, err
 		}
 		if err != nil {
-			return Page{}, fmt.Errorf("%w: %w", ErrNoSnapshot, err)
+			return Page{}, fmt.Errorf("%w, because the keys kept changing or stayed locked: %w", ErrNoSnapshot, err)
 		}
 	}
 }
@@ -167,7 +180,7 @@ func (s *search) readAt(cut *Cut) (Page, error) {
 	if q.OmitsExpired {
 		q.Age = s.reader.Age() * 4 / 5 // this clock may run faster than those of the primaries
 	}
-	return s.reader.Read(&q)
+	return s.timedRead(&q)
 }
 
 func (s *search) probe(cut *Cut) (Page, error) {
@@ -175,7 +188,14 @@ func (s *search) probe(cut *Cut) (Page, error) {
 	q.At = cut
 	q.Offsets = true
 	q.IsProbe = true
-	return s.reader.Read(&q)
+	return s.timedRead(&q)
+}
+
+func (s *search) timedRead(q *Query) (Page, error) {
+	began := s.reader.Age()
+	page, err := s.reader.Read(q)
+	s.readTime = s.reader.Age() - began
+	return page, err
 }
 
 // rangeOf returns the keys that a page covers, including those that it shows to be absent.
@@ -186,7 +206,7 @@ func (s *search) rangeOf(page *Page) keyrange.Range {
 		return keys
 	}
 
-	last := q.rangeOf(page.Items[len(page.Items)-1].Name)
+	last := q.rangeOf(bytes.Clone(page.Items[len(page.Items)-1].Name)) // the range outlives the page
 	if q.Reverse {
 		return keys.From(last.Start)
 	}
@@ -198,12 +218,13 @@ func (s *search) isUnchanged(page *Page, keys keyrange.Range) bool {
 	return !s.query.precedes(page.Changes.Written, keys) && !s.query.precedes(page.Changes.Locked, keys)
 }
 
-// exactCut returns a cut that is exact for some keys. changed is the page that has found them changed.
-func (s *search) exactCut(keys keyrange.Range, changed *Page) (cut *Cut, err error) {
-	last := Page{Offsets: changed.Offsets, Changes: changed.Changes}
-	*changed = Page{} // the probes release the memory of its items
+// exactCut returns a cut that is exact for some keys. It uses up the page that has failed, and begins a hold
+// after that much time at the latest.
+func (s *search) exactCut(keys keyrange.Range, failed *Page, patience time.Duration) (cut *Cut, err error) {
+	last := Page{Offsets: failed.Offsets, Changes: failed.Changes}
+	*failed = Page{} // the probes release the memory of its items
 
-	patientUntil := s.reader.Age() + lockPatience
+	patientUntil := s.reader.Age() + patience
 	interruptions := 0
 	pause := minBackoff
 	for {
@@ -241,10 +262,17 @@ func (s *search) exactCut(keys keyrange.Range, changed *Page) (cut *Cut, err err
 	}
 }
 
-var errStillLocked = errors.New("a transaction has locked one of them")
+var (
+	errStillLocked = errors.New("a transaction has locked one of them")
+	errTooSlow     = errors.New("a node responds too slowly to pause their writes")
+)
 
-// hold returns the cut of a hold. earlier provides the times up to which values have expired.
+// hold returns the cut of a hold. earlier may know later times up to which values have expired.
 func (s *search) hold(keys keyrange.Range, earlier *Cut) (*Cut, error) {
+	if s.reader.TimeLeft() < readsPerHold*s.readTime { // the writers would wait in vain
+		return nil, errTooSlow
+	}
+
 	held := keyrange.Union(keys)
 	if s.query.skipsReserved() {
 		held = keyrange.Union(keys.Below(reserved.Start), keys.From(reserved.End))
@@ -258,7 +286,7 @@ func (s *search) hold(keys keyrange.Range, earlier *Cut) (*Cut, error) {
 	for i := range cut.Offsets {
 		at := &cut.Offsets[i]
 		if before := earlier.of(at.Partition); before.Lineage == at.Lineage {
-			at.ExpiredUpTo = before.ExpiredUpTo
+			at.ExpiredUpTo = max(at.ExpiredUpTo, before.ExpiredUpTo)
 		}
 	}
 	return cut, nil

@@ -16,14 +16,15 @@ import (
 
 // If every list began its own hold, enough of them could stop the writes to their keys for good. All lists of the same
 // partitions therefore queue at one node, the primary of the first partition. That node runs one attempt for all lists
-// that wait, and then rests, so the writers keep most of the time however many clients list (S6). Nothing else depends
+// that wait, and then rests, so the writers keep their share of the time however many clients list (S6). Nothing else depends
 // on that node, so it does not matter if two nodes disagree about it for a moment.
 
 const (
 	// restFactor is the length of the rest after an attempt, as a multiple of the attempt's duration.
 	restFactor = 4
-	// maxRest shortens the rest between distant nodes, where a list would time out. It never goes below the duration.
-	maxRest = time.Second
+	// maxRest shortens the rest between distant nodes, where a list would time out, but not below half of the duration.
+	// The writers are not paused for all of that duration, so they keep about half of the time.
+	maxRest = 250 * time.Millisecond
 	// maxSharedRanges limits the ranges of one attempt, and with them the size of its requests.
 	maxSharedRanges = 512
 )
@@ -128,7 +129,7 @@ func (s *Server) runQueue(name string, queue *listQueue) {
 		s.node.ObserveListHold(took)
 
 		select {
-		case <-time.After(min(restFactor*took, max(maxRest, took))):
+		case <-time.After(min(restFactor*took, max(maxRest, took/2))):
 		case <-s.closed:
 		}
 	}

@@ -34,8 +34,8 @@ const (
 	kindRangeHold // within an attempt to find one, a node's primaries are to pause the writes of a scope
 )
 
-// isForNodes reports whether only a node may send the request. Another caller could repeat it, or never resume.
-func (k kind) isForNodes() bool { return k >= kindHold }
+// holdsWrites reports whether the request makes primaries hold or resume their writes.
+func (k kind) holdsWrites() bool { return k == kindHold || k == kindListCut || k == kindRangeHold }
 
 // timeout returns how long a node waits for another node. The first piece of a snapshot needs a flush.
 func (k kind) timeout() time.Duration {

@@ -66,6 +66,7 @@ type localList struct {
 	parts    []listedPart              // the partitions that the page covers
 	offsets  []listing.PartitionOffset // their offsets, if the query asks for them
 	unserved []partition.ID            // the other partitions
+	steps    int                       // how many keys the scans have passed
 }
 
 // listedPart is a partition of a page whose lease or grant has not been checked yet.
@@ -217,7 +218,7 @@ func (l *localList) scan(partitions []partition.ID) (listing.Page, error) {
 			if from.hasView() && from.view.Serving && !l.query.Stale {
 				times.Now = max(from.view.LoggedAt(began), recent.LoggedAt)
 			}
-			scan := &replicaScan{Scan: s, id: id, lineage: shown.Lineage, times: times}
+			scan := &replicaScan{Scan: s, list: l, id: id, lineage: shown.Lineage, times: times}
 			l.parts[len(l.parts)-1].scan = scan
 			sources = append(sources, scan)
 		}
@@ -228,11 +229,25 @@ func (l *localList) scan(partitions []partition.ID) (listing.Page, error) {
 // replicaScan is the scan of a replica as a source of a page.
 type replicaScan struct {
 	*storage.Scan
+	list    *localList
 	id      partition.ID
 	lineage uint32
 	times   listing.Expiry // the times at the start of the scan
 
 	earliestExpiry entry.LoggedTime // among the values that the page has relied on; or entry.Never
+}
+
+// maxQuickSteps is how many keys a list may visit as storage.CacheOnly. No page has that many, so the list is skipping
+// expired values. After a mass expiry it could occupy one of the few slots for quick lists for seconds.
+const maxQuickSteps = 30_000
+
+// Next implements listing.Source.
+func (s *replicaScan) Next() error {
+	s.list.steps++
+	if s.list.steps > maxQuickSteps && s.list.reader == storage.CacheOnly {
+		return storage.ErrCold
+	}
+	return s.Scan.Next()
 }
 
 // Expiry implements listing.Source.

@@ -1,6 +1,8 @@
 package executor
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -318,6 +320,29 @@ func TestListScansEachPartitionOnceInOrder(t *testing.T) {
 	}
 	if want := []partition.ID{0, 1, 2}; !slices.Equal(scanned, want) {
 		t.Errorf("got scans of %v, want %v", scanned, want)
+	}
+}
+
+func TestListOverManyExpiredValuesIsNotQuick(t *testing.T) {
+	t.Parallel()
+	var entries []*entry.Entry
+	for i := range uint64(maxQuickSteps + 2) {
+		at := entry.Position{Sequence: i + 1, Epoch: 3}
+		entries = append(entries, &entry.Entry{Position: at, Kind: entry.Put, Key: fmt.Append(nil, i), LoggedAt: 5, Expires: 5})
+	}
+	state := openStorage(t).CreatePartition(0, 7)
+	state.Apply(entries)
+	p := make(Published, 1)
+	p.Install(0, state)
+	p.Publish(0, &replica.View{Epoch: 3, Lineage: 7, Serving: true, SoleReplica: true})
+
+	q := &listing.Query{Limit: 1, MaxBytes: 1 << 10, OmitsExpired: true}
+	now := func() replica.Time { return 1 }
+	if _, _, err := p.List(storage.CacheOnly, q, []partition.ID{0}, now); !errors.Is(err, storage.ErrCold) {
+		t.Errorf("as a quick list: got %v, want %v", err, storage.ErrCold)
+	}
+	if page, others, err := p.List(storage.ForList, q, []partition.ID{0}, now); err != nil || len(page.Items)+len(others) > 0 {
+		t.Errorf("got %+v, the unserved partitions %v and %v, want an empty page", page, others, err)
 	}
 }
 

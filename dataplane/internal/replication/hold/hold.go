@@ -271,7 +271,12 @@ func ListCut(partitions []partition.ID, replies []Reply) *listing.Cut {
 	cut := &listing.Cut{Offsets: make([]listing.PartitionOffset, len(partitions))}
 	for i, r := range replies {
 		at := r.Point
-		cut.Offsets[i] = listing.PartitionOffset{Partition: partitions[i], Lineage: at.Lineage, Sequence: at.Position.Sequence}
+		cut.Offsets[i] = listing.PartitionOffset{
+			Partition:   partitions[i],
+			Lineage:     at.Lineage,
+			Sequence:    at.Position.Sequence,
+			ExpiredUpTo: at.Now,
+		}
 		for _, d := range r.Decisions {
 			cut.Committed = append(cut.Committed, d.ID)
 		}

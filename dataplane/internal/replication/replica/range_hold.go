@@ -13,7 +13,7 @@ import (
 // A list whose keys keep changing needs a moment at which they stand still in all partitions. Entries commit in the order
 // of the log, so stopping commits as a backup does would also stop the writers of all other keys. A range hold instead
 // makes the operations on its keys wait before they are logged, and reports its point once the entries that were
-// logged before it have committed. It is then drained, and other keys never notice it (S4).
+// logged before it have committed. It is then drained, and the writes of other keys keep flowing (S4).
 //
 // Every entry that may write a held key waits, including a Prepare and a Finish. The locks on these keys therefore stay
 // as the point reports them, and their homes keep the commit records. A second hold at those homes makes the Decides
@@ -58,7 +58,8 @@ func (s *HoldScope) holdsLock(lock *entry.Lock) bool {
 type rangeHold struct {
 	hold
 	*HoldScope
-	drainsAt uint64 // the last entry in the scope that was uncommitted when the hold began, or noSequence
+	drainsAt uint64           // the last entry in the scope that was uncommitted when the hold began, or noSequence
+	loggedAt entry.LoggedTime // the time of an entry that the hold has logged itself and waits for, or zero
 }
 
 // rangeHolds lists the holds of a primary, which may overlap. The nodes that begin them rest in between, so that the
@@ -119,13 +120,24 @@ func (g *ExecutorGroup) HoldRange(now Time, id uint64, p partition.ID, limit tim
 			h.drainsAt = e.Sequence
 		}
 	}
+
+	// One committed entry makes the expiry of all due values final, which the list could not arrange later (S5).
+	next := r.state.NextExpiry()
+	hasDueValues := (next != entry.Never && next <= r.loggedNow()) || len(r.transactions.locks.expired) > 0
+	if hasDueValues && !r.isCommitStalled() {
+		noop := &entry.Entry{Kind: entry.Noop}
+		r.appendOwnEntry(nil, noop)
+		h.drainsAt = noop.Sequence
+		h.loggedAt = noop.LoggedAt
+	}
+
 	r.wake()
 	r.rangeHolds = append(r.rangeHolds, h)
 }
 
 // RangePoint is the state of a range hold's scope, which does not change while the hold lasts.
 type RangePoint struct {
-	Point                      // only the lineage and the sequence are set
+	Point                      // it has no epoch and no hash, and Now is at most history.Recent.ExpiredUpTo
 	Locks     []entry.Step     // the transactions whose locks may change a held key
 	Decisions []entry.Decision // the commit records of the held Decides
 }
@@ -148,11 +160,16 @@ func (g *ExecutorGroup) RangePoint(id uint64, p partition.ID) (point RangePoint,
 	if r.applied < h.drainsAt {
 		return point, HoldDraining
 	}
+
+	point.Now = h.loggedAt
 	if len(r.transactions.byID) == 0 {
 		return point, Held
 	}
 
 	for _, e := range r.state.Unfinished() {
+		if e.Kind == entry.Prepare {
+			point.Now = min(point.Now, e.LoggedAt)
+		}
 		switch step := e.Step(); {
 		case !h.holdsEntry(e):
 		case e.Kind == entry.Prepare:

@@ -122,3 +122,20 @@ func TestSecondaryWithLockServesNoSnapshot(t *testing.T) { // S2
 		t.Error("the secondary serves a snapshot")
 	}
 }
+
+func TestRangeHoldSettlesExpiries(t *testing.T) { // S5
+	t.Parallel()
+	c := newServingCluster(t)
+	put := c.operation("put", Put, "a/1", "v")
+	put.TTL = time.Millisecond
+	c.ask(put, Done)
+	expires := c.nodes["n1"].view.LoggedAt(c.now) + 1
+
+	c.now = c.now.Add(time.Millisecond) // no tick runs the sweep
+	c.holdPrefix(7, "a/")
+	c.wantRangePoint(7, HoldDraining)
+	c.settle()
+	if got := c.wantRangePoint(7, Held).Now; got < expires {
+		t.Errorf("values have expired up to %d, want at least %d", got, expires)
+	}
+}
