@@ -55,9 +55,9 @@ func (w *Workload) RunLister(ctx context.Context, l *ledger.Ledger, number int, 
 	for err == nil && wait.Sleep(ctx, Between(c.Random, 0, 2*w.Pause+time.Millisecond)) {
 		keys := w.keys(time.Since(w.Start))
 		switch p := c.Random.IntN(100); {
-		case p < 40 && keys.HasSnapshots:
+		case p < 35 && keys.HasSnapshots:
 			err = c.writeBundle(keys.bundle)
-		case p < 50 && keys.HasSnapshots:
+		case p < 55 && keys.HasSnapshots:
 			err = c.listExpired(ctx, &keys)
 		case p >= 80 && l != nil:
 			err = c.listAccounts(&keys)
