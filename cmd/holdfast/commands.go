@@ -19,6 +19,7 @@ type commandLine struct {
 	Export exportCommand `cmd:"" help:"Print keys with their values, for holdfast import."`
 	Import importCommand `cmd:"" help:"Import keys from an export file or from Redis."`
 	Txn    txnCommand    `cmd:"" help:"Check and change several keys atomically."`
+	Lock   lockCommand   `cmd:"" help:"Run a command while holding a lock."`
 	Locate locateCommand `cmd:"" help:"Show the partition of a key, and its nodes."`
 
 	Bundle      bundleCommand      `cmd:"" help:"Set up a secure cluster, add machines, or renew their certificates."`

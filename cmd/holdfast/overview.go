@@ -23,7 +23,7 @@ var overview = []struct {
 	{"Keys and values", []overviewRow{
 		{"get, put, delete, touch", "Read, write or delete a key, or change its TTL."},
 		{"list, watch", "List keys, or print their changes as they happen."},
-		{"txn", "Check and change several keys atomically."},
+		{"txn, lock", "Run a transaction, or a command under a lock."},
 		{"export, import", "Export keys, or import them from a file or Redis."},
 	}},
 	{"State of the cluster", []overviewRow{
