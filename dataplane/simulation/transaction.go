@@ -77,6 +77,11 @@ func (c *call) useTransaction(t *transaction.Transaction) {
 func (w *world) drawCheck(k *key) transaction.Check {
 	const conditionCount = 4 // they are numbered from 1
 	check := transaction.Check{Key: k.name, Condition: transaction.Condition(1 + w.pick(conditionCount))}
+	if w.raft.machine.Map().ClusterVersion >= partition.ClusterVersion6 && w.chance(0.2) {
+		check.Condition = [...]transaction.Condition{transaction.AtLeast, transaction.AtMost}[w.pick(2)]
+		check.Bound = int64(w.pick(3))
+	}
+
 	n := len(k.etags)
 	switch check.Condition {
 	case transaction.HasETag:

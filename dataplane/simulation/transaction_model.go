@@ -24,6 +24,12 @@ func (v keyVersion) satisfies(c *transaction.Check) bool {
 		return v.present && bytes.Equal(v.value, c.Value)
 	case transaction.StayedAbsent:
 		return !v.present && v.sequence <= c.ETag.Sequence
+	case transaction.AtLeast:
+		n, why := v.plus(0)
+		return why == transaction.NotRejected && n >= c.Bound
+	case transaction.AtMost:
+		n, why := v.plus(0)
+		return why == transaction.NotRejected && n <= c.Bound
 	}
 	return false
 }

@@ -51,6 +51,8 @@ var twoPhaseRules = []rule{
 		"isBlocked := r.isBlocked(op)", "isBlocked := r.isBlocked(op) && op.Action != Decide"}}},
 	{"X3 an Inspect ignores locks", violation.WrongResult, []edit{{replicaDir + "admission.go",
 		"isBlocked := r.isBlocked(op)", "isBlocked := r.isBlocked(op) && op.Action != Inspect"}}},
+	{"W1 a check of a bound ignores the value", violation.WrongResult, []edit{{replicaDir + "transact.go",
+		"		n = stored\n", "		_ = stored\n"}}},
 	{"X3 the sweep ignores locks", violation.TornTransaction | violation.WrongResult, []edit{{replicaDir + "expiry.go",
 		"if r.transactions.locks.isLocked(key) || ", "if "}}},
 	{"X4 the first result of an Idempotency-Key commits the retry", violation.Duplicate | violation.TornTransaction,

@@ -169,6 +169,10 @@ func samples() map[string][]byte {
 			Rejected:    3,
 		}).Encode(),
 
+		"transaction with bounds": (&transaction.Transaction{Checks: []transaction.Check{
+			{Key: key, Condition: transaction.AtLeast, Bound: -1}, {Key: key, Condition: transaction.AtMost, Bound: 300},
+		}}).Encode(),
+
 		"vote": vote.Encode(),
 		"part": (&transaction.Part{
 			Step: entry.Step{

@@ -44,6 +44,7 @@ func TestVerbsOfNestedOperations(t *testing.T) {
 		all := []access.Verbs{r, w, access.List, access.Watch, r | w}
 		n := protect(t, all...)
 		n.runTransactions()
+		n.Map().ClusterVersion = partition.LatestClusterVersion
 
 		const check = `"checks":[{"key":"a/k","exists":true}]`
 		for _, test := range []struct {
@@ -59,6 +60,7 @@ func TestVerbsOfNestedOperations(t *testing.T) {
 			{"/v1/txn", `{"then":[{"op":"get","key":"a/k"}]}`, r}, {"/v1/txn", `{"else":[{"op":"get","key":"a/k"}]}`, r},
 			{"/v1/txn", `{"then":[{"op":"put","key":"a/k","value":""}]}`, w}, {"/v1/txn", `{"else":[{"op":"delete","key":"a/k"}]}`, w},
 			{"/v1/txn", `{"then":[{"op":"touch","key":"a/k","ttl":"none"}]}`, r | w}, {"/v1/txn", `{"then":[{"op":"increment","key":"a/k","delta":1}]}`, r | w},
+			{"/v1/txn", `{"checks":[{"key":"a/k","at_least":1}]}`, r}, {"/v1/txn", `{"checks":[{"key":"a/k","at_most":1}]}`, r},
 			{"/v1/txn", `{` + check + `}`, r}, {"/v1/txn", `{` + check + `,"return_current":true}`, r},
 			{"/v1/txn", `{` + check + `,"then":[{"op":"put","key":"a/k","value":""}]}`, r | w},
 		} {

@@ -55,6 +55,9 @@ func (req *transactionRequest) serve() (p *problem) {
 	if p = checkKeyCount(req.transaction); p != nil {
 		return p
 	}
+	if p = checkClusterVersion(req.transaction, req.gateway.backend.Map()); p != nil {
+		return p
+	}
 	if p = req.admitWrite(req.loggedBytes); p != nil {
 		return p
 	}

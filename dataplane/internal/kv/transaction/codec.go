@@ -79,6 +79,8 @@ func (c *Check) walk(w *codec.Walker) {
 		c.ETag.Walk(w)
 	case HasValue:
 		codec.Bytes(w, &c.Value, "value")
+	case AtLeast, AtMost:
+		codec.Int(w, &c.Bound, "bound")
 	case Absent, Exists: // these conditions have no operand
 	}
 }

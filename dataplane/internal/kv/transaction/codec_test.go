@@ -17,6 +17,7 @@ func examples() []*Transaction {
 		{},
 		{Checks: []Check{
 			{Key: key, Condition: Absent}, {Key: key, Condition: Exists}, {Key: key, Condition: HasETag, ETag: entry.ETag{Lineage: 7, Sequence: 99}},
+			{Key: key, Condition: AtLeast, Bound: -3}, {Key: key, Condition: AtMost, Bound: 1 << 62},
 			{Key: key, Condition: HasValue, Value: []byte("v")}, {Key: key, Condition: HasValue, Value: []byte{}},
 		}, Then: []Op{{Action: Get, Key: key}}, ReturnCurrent: true},
 		{Checks: []Check{AbsentSince(key, entry.Absence{IsKnown: true, Lineage: 7, Until: 99})}},

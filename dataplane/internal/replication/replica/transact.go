@@ -154,12 +154,32 @@ func (ev *evaluation) holds(c *transaction.Check) (bool, error) {
 		return ok && c.ETag == entry.ETag{Lineage: ev.state.data.lineage, Sequence: version.Sequence}, nil
 	case transaction.StayedAbsent:
 		return !ok && c.ETag.Lineage == ev.state.data.lineage && version.Sequence <= c.ETag.Sequence, nil
+	case transaction.AtLeast, transaction.AtMost:
+		return ev.isWithinBound(c, ok)
 	default: // transaction.HasValue
 		if !ok {
 			return false, nil
 		}
 		return ev.hasValue(c.Key, c.Value)
 	}
+}
+
+// isWithinBound evaluates AtLeast or AtMost. As for an Increment, an absent key counts as zero. A value that is no
+// integer is within no bound.
+func (ev *evaluation) isWithinBound(c *transaction.Check, exists bool) (bool, error) {
+	var n int64
+	if exists {
+		stored, isInteger, err := ev.readInteger(c.Key)
+		if !isInteger {
+			return false, err
+		}
+		n = stored
+	}
+
+	if c.Condition == transaction.AtLeast {
+		return n >= c.Bound, nil
+	}
+	return n <= c.Bound, nil
 }
 
 // hasValue reports whether an existing key has the given value. It reads the value only if the lengths match.

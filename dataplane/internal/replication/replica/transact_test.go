@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"math"
 	"strconv"
 	"strings"
@@ -138,6 +139,35 @@ func TestChecksOfAbsentAndEmptyValues(t *testing.T) {
 		})
 		if (r.FailedCheck == -1) != test.holds {
 			t.Errorf("condition %d of %s: got failed check %d, want it to hold: %v", test.condition, test.key, r.FailedCheck, test.holds)
+		}
+	}
+}
+
+func TestChecksOfBounds(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	for _, value := range []string{"5", "-5", "", "05", "five", "9223372036854775808"} {
+		c.do("n1", c.operation("put "+value, Put, "is "+value, value))
+	}
+
+	for i, test := range []struct {
+		key             string
+		bound           int64
+		atLeast, atMost bool
+	}{
+		{"is 5", 4, true, false}, {"is 5", 5, true, true}, {"is 5", 6, false, true}, {"is -5", 0, false, true},
+		{"absent", 0, true, true}, {"absent", 1, false, true}, {"absent", -1, true, false},
+		{"is ", 0, false, false}, {"is 05", 5, false, false}, {"is five", 0, false, false},
+		{"is 9223372036854775808", 0, false, false},
+	} {
+		for condition, want := range map[transaction.Condition]bool{transaction.AtLeast: test.atLeast, transaction.AtMost: test.atMost} {
+			r := c.transact(fmt.Sprint(i, " ", condition), false, transaction.Transaction{
+				Checks: []transaction.Check{{Key: []byte(test.key), Condition: condition, Bound: test.bound}},
+			})
+			if got := r.FailedCheck == transaction.NoFailedCheck; got != want {
+				t.Errorf("condition %d with the bound %d holds for %q: got %t, want %t", condition, test.bound, test.key, got, want)
+			}
 		}
 	}
 }
