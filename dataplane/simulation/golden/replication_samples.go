@@ -155,6 +155,12 @@ func rareEntries(last *entry.Entry) []*entry.Entry {
 		entry.NewPrepare(step(3, entry.Abort), lock),
 		entry.NewDecide(step(4, entry.Else), "details", homeWrites),
 	}
+	if last.ClusterVersion >= partition.ClusterVersion6 {
+		lock := entry.Lock{Keys: [][]byte{[]byte("finished")}, Then: []entry.Entry{{Kind: entry.Put, Key: []byte("finished")}}}
+		prepare := entry.NewPrepare(step(5, entry.Abort), lock)
+		prepare.Sequence = last.Sequence + uint64(len(entries)) + 1
+		entries = append(entries, prepare, entry.NewFinishOf(prepare, entry.Then))
+	}
 
 	at := last.Position
 	for _, e := range entries {

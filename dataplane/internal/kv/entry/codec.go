@@ -353,6 +353,10 @@ func (t *transaction) walk(w *codec.Walker, kind Kind) {
 		w.Check(kind == Decide || len(t.writes) > 0, "writes") // a Decide may commit writes of other partitions only
 	case Finish:
 		walkWrites(w, &t.writes)
+		if t.prepared != 0 || (w.IsDecoding && w.Err() == nil && len(w.Rest()) > 0) {
+			codec.Uint(w, &t.prepared, "prepared")
+			w.Check(t.prepared != 0, "prepared") // an encoder omits the field instead
+		}
 	default:
 		// A Forget consists of the step alone.
 	}

@@ -105,6 +105,8 @@ type transaction struct {
 	details string // see Result.Details
 	step    *Step  // nil in a Transaction
 	lock    *Lock  // nil except in a Prepare
+
+	prepared uint64 // see Entry.Prepared
 }
 
 // writes returns the writes of a Transaction, Decide or Finish, or nil for other entries.

@@ -37,12 +37,14 @@ const (
 
 // Step describes the transaction that an operation or entry of two-phase commit belongs to. It is immutable.
 type Step struct {
-	ID           TransactionID
-	Home         partition.ID    // the partition that decides
-	HomeEpoch    partition.Epoch // the home may commit only in this epoch (rule X4)
-	Timeout      time.Duration   // recovery begins for a lock or a commit record of this age (rule X9)
-	Branch       Branch          // the decision, in a Decide entry and a Finish
-	Participants []partition.ID  // the other partitions, in a Decide
+	ID        TransactionID
+	Home      partition.ID    // the partition that decides
+	HomeEpoch partition.Epoch // the home may commit only in this epoch (rule X4)
+	Timeout   time.Duration   // recovery begins for a lock or a commit record of this age (rule X9)
+	Branch    Branch          // the decision, in a Decide entry and a Finish
+	// Participants lists the partitions other than the home. A Decide always lists them. From cluster version 6 on, so
+	// do the Prepare and the Finish entries of a transaction that has only a few.
+	Participants []partition.ID
 }
 
 // Walk encodes or decodes the step, as a field of a message.
@@ -110,6 +112,22 @@ func NewDecide(s Step, details string, writes []Entry) *Entry {
 // NewFinish returns an entry that applies a participant's writes, and removes its lock.
 func NewFinish(s Step, writes []Entry) *Entry {
 	return newEntry(Finish, &transaction{step: &s, writes: writes})
+}
+
+// NewFinishOf returns the Finish of a Prepare entry in the format of cluster version 6. It repeats the participants and
+// the sequence of the Prepare, from which watches learn which other entries belong to the transaction or precede it.
+func NewFinishOf(prepare *Entry, b Branch) *Entry {
+	s := *prepare.Step()
+	s.Branch = b
+	return newEntry(Finish, &transaction{step: &s, writes: prepare.Lock().Writes(b), prepared: prepare.Sequence})
+}
+
+// Prepared returns the sequence of the Prepare of an entry from NewFinishOf, and otherwise 0.
+func (e *Entry) Prepared() uint64 {
+	if e.transaction == nil {
+		return 0
+	}
+	return e.transaction.prepared
 }
 
 // NewForget returns an entry that removes a commit record.

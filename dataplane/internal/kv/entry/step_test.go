@@ -40,6 +40,24 @@ func TestStepsSurviveEncodingAndCloning(t *testing.T) {
 	}
 }
 
+func TestFinishRepeatsItsPrepare(t *testing.T) {
+	t.Parallel()
+	step := Step{ID: TransactionID{Counter: 1}, Home: 9, Participants: []partition.ID{1, 300}}
+	prepare := NewPrepare(step, Lock{Keys: [][]byte{[]byte("a")}, Else: []Entry{{Kind: Put, Key: []byte("a")}}})
+	prepare.Place(Position{Sequence: 200, Epoch: 1}, 5)
+	finish := NewFinishOf(prepare, Else)
+	finish.Place(Position{Sequence: 207, Epoch: 1}, 5)
+
+	got, _, err := DecodeEntry(finish.AppendTo(nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	step.Branch = Else
+	if got.Prepared() != 200 || got.WriteCount() != 1 || !reflect.DeepEqual(*got.Step(), step) {
+		t.Errorf("got Prepare %d, %d writes and %+v, want 200, 1 and %+v", got.Prepared(), got.WriteCount(), got.Step(), step)
+	}
+}
+
 func TestUnfinishedKeepsEntriesUntilTheirEnds(t *testing.T) {
 	t.Parallel()
 	var u Unfinished

@@ -163,11 +163,19 @@ func (r *replica) endTransaction(op *Operation) {
 				return w.Action == Prepare && w.Part.Step.ID.Origin == step.ID.Origin
 			})
 		}
-		r.appendOwnEntry(op, entry.NewFinish(step, u.Lock().Writes(step.Branch)))
+		r.appendOwnEntry(op, r.newFinish(u.Entry, step))
 	default:
 		r.appendOwnEntry(op, entry.NewForget(step))
 	}
 	r.waiters.add(waiterFor(op, u.endedBy)) // appending the entry has set endedBy
+}
+
+// newFinish returns the entry that ends the lock of a Prepare with the step's decision.
+func (r *replica) newFinish(prepare *entry.Entry, step entry.Step) *entry.Entry {
+	if r.group.clusterVersion < partition.ClusterVersion6 {
+		return entry.NewFinish(step, prepare.Lock().Writes(step.Branch))
+	}
+	return entry.NewFinishOf(prepare, step.Branch)
 }
 
 // reportOverdue asks the node to recover old locks and commit records (X9). Followers do so too, after a delay,

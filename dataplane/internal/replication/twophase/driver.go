@@ -32,6 +32,8 @@ const (
 	// partitionsPerTimeout is how many partitions a driver can lock within LockTimeout. Wider transactions ask for a
 	// multiple of that timeout.
 	partitionsPerTimeout = 512
+	// maxListedParticipants is how many participants a Prepare lists. Their total size grows with the square.
+	maxListedParticipants = 32
 	// cleanupTimeout is the time for a round that no client waits for. Recovery repeats a round that has failed.
 	cleanupTimeout = 2 * replica.RecoveryInterval
 )
@@ -205,7 +207,7 @@ func (d *Driver) configuration(id partition.ID) *partition.Configuration {
 // send adds an operation to the round.
 func (d *Driver) send(action replica.Action, to partition.ID, part transaction.Part) {
 	part.Step = d.step
-	if action == replica.Decide {
+	if action == replica.Decide || (action == replica.Prepare && d.listsParticipants()) {
 		for _, m := range d.participants() {
 			part.Step.Participants = append(part.Step.Participants, m.id)
 		}
@@ -227,6 +229,13 @@ func (d *Driver) send(action replica.Action, to partition.ID, part transaction.P
 	}
 
 	d.round = append(d.round, op)
+}
+
+// listsParticipants reports whether the Prepares list the participants. The list spares a watch of whole transactions
+// from checking all partitions for further parts (M1 in package watch).
+func (d *Driver) listsParticipants() bool {
+	m := d.node.Map()
+	return m != nil && m.ClusterVersion >= partition.ClusterVersion6 && len(d.participants()) <= maxListedParticipants
 }
 
 // deadline returns the deadline of a new operation.

@@ -18,7 +18,7 @@ import (
 // cleanupTimeout, and produces no Result.
 func Recover(node Node, o replica.Overdue) *Driver {
 	d := &Driver{node: node, step: o.Step}
-	d.step.Participants = nil // only a Decide carries them
+	d.step.Participants = nil // no operation of a recovery carries them
 
 	// A participant holds a lock, and must first learn the decision.
 	if o.Partition != o.Step.Home {
