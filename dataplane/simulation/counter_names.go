@@ -207,6 +207,8 @@ var counterNames = [counters]string{
 	transactionsDecided:     "transactions that changed nothing",
 	absencesChecked:         "commits whose keys had to stay absent",
 	watchesSynced:           "watches that had all contents",
+	changesWithheld:         "states that a watch showed while it withheld changes",
+	watchesLagged:           "bookmarks that were behind in some partitions",
 	watchesResumed:          "watches that continued at a cursor",
 	watchesRestarted:        "watches that had to begin again",
 	batchesFiltered:         "batches for watches with skipped entries",

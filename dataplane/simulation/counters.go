@@ -222,6 +222,8 @@ const (
 	transactionsDecided
 	absencesChecked
 	watchesSynced
+	changesWithheld
+	watchesLagged
 	watchesResumed
 	watchesRestarted
 	batchesFiltered

@@ -17,6 +17,7 @@ type watchHistory struct {
 	isSynced   bool              // the client has received the initial contents and now follows changes
 	partitions []seenChanges     // indexed by partition
 	notBefore  []uint64          // what another client had seen of each partition when the watch was asked for
+	shown      shownChanges
 }
 
 // seenChanges is how far a client has seen a partition's changes.
@@ -39,6 +40,7 @@ func (h *watchHistory) connect(t *watcher) {
 			values:     map[string]uint64{},
 			partitions: make([]seenChanges, w.settings.Partitions),
 			notBefore:  h.notBefore,
+			shown:      newShownChanges(w.settings.Partitions),
 		}
 		return
 	}
@@ -69,7 +71,16 @@ func (t *watcher) receive(c *watch.Content) error {
 			t.w.coverage[watchesSynced]++
 			t.checkSynced(c.Offsets)
 		default: // a bookmark only moves the cursor
+			if c.Offsets != nil && len(e.Behind) > 0 && len(e.Behind) < len(c.Offsets.List) {
+				t.w.coverage[watchesLagged]++
+			}
 		}
+	}
+	if c.IsGated && !t.target.IsWhole {
+		t.w.fail(violation.Watch, "a watch at %s is told to withhold changes, but has not asked for that", t.p.n.id)
+	}
+	if hasChanged := h.shown.receive(c); hasChanged {
+		t.checkShown()
 	}
 
 	if c.Offsets != nil {
@@ -204,6 +215,7 @@ func (t *watcher) checkSynced(offsets *watch.Offsets) {
 
 	for i, at := range offsets.List {
 		id := offsets.First + partition.ID(i)
+		at.Sequence = max(at.Sequence, h.shown.received[id]) // the cursor does not include withheld changes
 		h.partitions[id] = seenChanges{upTo: at.Sequence, isComplete: true}
 		if !t.isChecked(id) {
 			continue
@@ -243,8 +255,8 @@ func (t *watcher) checkInitialContents(id partition.ID, sequence uint64) {
 // watchGrace is how long after the end of all faults a change may take to reach a watch.
 const watchGrace = 3 * time.Second
 
-// isBlocked reports whether a watched partition has lost its data, or can never serve. A watch that continues
-// after a break then waits until an operator recovers the partition, because the watch cannot know what it misses.
+// isBlocked reports whether a watched partition has lost its data, or can never serve. A watch that must begin
+// again, or that withholds a part of a transaction, then waits until an operator recovers the partition.
 func (t *watcher) isBlocked() bool {
 	first, count := t.target.Range(t.w.settings.Partitions)
 	for i := range count {
@@ -279,7 +291,9 @@ func (t *watcher) checkFollows(truth *groundTruth) {
 			continue
 		}
 
-		isMissing := t.isWatched(latest.write) && latest.sequence > t.seen.partitions[truth.id].upTo
+		isReceived := latest.sequence <= t.seen.partitions[truth.id].upTo
+		isWithheld := t.seen.shown.withheld[watch.EntryID{Partition: truth.id, Sequence: latest.sequence}]
+		isMissing := t.isWatched(latest.write) && (!isReceived || isWithheld)
 		if isMissing && w.now > latest.at.add(watchGrace) {
 			w.fail(violation.Watch, "NOT FOLLOWING: a watch of %q at %s has not seen the change of %q at sequence %d of %s after %v",
 				t.target.Text, t.p.n.id, name, latest.sequence, truth.id, time.Duration(w.now-latest.at))

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
@@ -14,6 +15,8 @@ type watchFeeds struct {
 	log     *history.Log
 	sources *watch.Sources
 	asked   []partition.NodeID // for each partition, the node whose reply is pending, or ""
+	// confirmedAt is when a serving replica last confirmed that the hub has all entries of each partition.
+	confirmedAt []time.Time
 
 	subscribers map[*process]*watch.Subscriber
 }
@@ -24,6 +27,8 @@ const (
 	// pollWait is how long a replica waits for a change before it replies to a poll, in steps of pollStep.
 	pollWait = 150 * time.Millisecond
 	pollStep = 30 * time.Millisecond
+	// confirmationLifetime is shorter than in a node, so that more watches resume without some partitions.
+	confirmationLifetime = 400 * time.Millisecond
 )
 
 func (w *world) newWatchFeeds() watchFeeds {
@@ -34,6 +39,7 @@ func (w *world) newWatchFeeds() watchFeeds {
 		sources: watch.NewSources(),
 		asked:   make([]partition.NodeID, w.settings.Partitions),
 
+		confirmedAt: make([]time.Time, w.settings.Partitions),
 		subscribers: map[*process]*watch.Subscriber{},
 	}
 }
@@ -77,6 +83,47 @@ func (p *process) feedWatches() {
 		p.watches.hub.PruneTargets()
 	}
 	p.watches.hub.Flush(p.wallTime())
+	p.checkLocks()
+}
+
+// partitionsBehind is the watch.Hub.Behind of the process.
+func (p *process) partitionsBehind(first partition.ID, count int) []partition.ID {
+	return slices.DeleteFunc(watch.PartitionsFrom(first, count), func(id partition.ID) bool {
+		return p.wallTime().Sub(p.watches.confirmedAt[id]) <= confirmationLifetime
+	})
+}
+
+// checkLocks asks the primaries for the lock checks that the hub needs.
+func (p *process) checkLocks() {
+	hub := p.watches.hub
+	asked, round := hub.BeginChecks()
+	for _, f := range asked {
+		poll := watch.Poll{Kind: watch.Locks, Partitions: []watch.Followed{f}}
+		done := func(r *watch.PollResult) {
+			if r != nil {
+				hub.TakeChecks(round, r.Batches)
+			}
+			hub.EndChecks(poll.Partitions)
+		}
+
+		if primary := p.currentMap.Partitions[f.Partition].Primary; primary == "" {
+			done(nil)
+		} else {
+			p.sendPoll(primary, poll, done)
+		}
+	}
+}
+
+// readLocks returns the reply to a Locks poll of one partition, or nil unless the process is its serving primary.
+func (p *process) readLocks(id partition.ID) *watch.PollResult {
+	state := p.states[id]
+	view := p.views[id]
+	if state == nil || p.isFenced() || !view.MayRead(p.now()) {
+		return nil
+	}
+
+	at := watch.Offset{Lineage: view.Lineage, Sequence: state.applied.Sequence}
+	return &watch.PollResult{Batches: []watch.Batch{watch.LocksBatch(id, at, state.Unfinished())}}
 }
 
 // followAt polls another node for the changes of a partition that concern this process's watches.
@@ -92,6 +139,8 @@ func (p *process) followAt(node partition.NodeID, f watch.Followed) {
 				p.n.w.coverage[batchesFiltered]++
 			}
 			p.takeBatch(poll.Partitions[0], &r.Batches[0])
+		} else if r != nil && len(r.Others) == 0 { // the replica serves, and nothing has changed
+			feeds.confirmedAt[f.Partition] = p.wallTime()
 		}
 		feeds.sources.EndPoll(feeds.hub, node, &poll, r != nil)
 		feeds.asked[f.Partition] = ""
@@ -105,6 +154,10 @@ func (p *process) serves(id partition.ID) bool {
 }
 
 func (p *process) takeBatch(f watch.Followed, b *watch.Batch) {
+	if b.Confirms(&f) {
+		p.watches.confirmedAt[f.Partition] = p.wallTime()
+	}
+
 	c := &p.currentMap.Partitions[f.Partition]
 	p.watches.sources.Take(p.watches.hub, f, b, c, p.n.id, p.serves(f.Partition))
 }
@@ -116,7 +169,10 @@ func (p *process) readBatch(f watch.Followed, q history.Query) (watch.Batch, boo
 	if state == nil || view == nil || p.isFenced() {
 		return watch.Batch{}, false
 	}
-	return watch.ReadBatch(f.Partition, view.Lineage, state.history, f.At, q), true
+
+	b := watch.ReadBatch(f.Partition, view.Lineage, state.history, f.At, q)
+	b.IsServing = p.serves(f.Partition)
+	return b, true
 }
 
 // sendPoll polls a node, which may be the process's own. It calls done once, with nil if the poll is rejected or if
@@ -163,6 +219,11 @@ func (p *process) receivePoll(from *process, poll *watch.Poll, reply func(*watch
 
 // replyWhenDue reads for a poll repeatedly, until there is a change for it, it is hurried, or its time is up.
 func (p *process) replyWhenDue(poll *watch.Poll, reply func(*watch.PollResult)) {
+	if poll.Kind == watch.Locks {
+		reply(p.readLocks(poll.Partitions[0].Partition))
+		return
+	}
+
 	select {
 	case <-poll.Hurried():
 		p.n.w.coverage[pollsHurried]++

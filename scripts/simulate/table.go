@@ -10,7 +10,7 @@ import (
 // absence random schedules notice, and testedRules. Every other rule has a test of its own.
 type rule struct {
 	// name is the rule's label, and what the product does without the rule. A label such as W2 or X4 is a rule of
-	// replication or of transactions. A bare number is a subject: 4 the coordinators and their map, 5 corrupt
+	// replication, transactions or watches. A bare number is a subject: 4 the coordinators and their map, 5 corrupt
 	// replicas, 7 expiry, 9 exclusive owners, 10 watches, and 11 a Storage of the cluster library.
 	name string
 	// prevents is the harm for which the rule's design document gives it. Another violation does not count, because
@@ -42,7 +42,8 @@ func allRules() []rule {
 	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, localReadRules, lateDuplicateRules,
 		listRules, secondaryListRules,
 		transactionWalkRules, coordinatorRules, slowNodeRules, clusterVersionRules, ownerRules, reportRules,
-		fenceRules, outageRules, lateRemovalRules, cloneRules, libraryWriteRules, storageRules, updateRules)
+		fenceRules, outageRules, lateRemovalRules, cloneRules, libraryWriteRules, storageRules, updateRules,
+		wholeWatchRules)
 }
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an
@@ -282,7 +283,7 @@ var nodeRules = []rule{
 				"	h.feeds[id].at.Sequence, h.all = to, nil\n}\n\n// Watches returns the number",
 		}}},
 	{"10 a watch begins before a change that another client has seen", violation.Watch, []edit{{watchDir + "catch_up.go",
-		"if now != nil && (at == nil || now.covers(at)) {", "if now != nil {"}}},
+		"w.view.offsets.partitionsShortOf(at))", "w.view.offsets.partitionsShortOf(nil))"}}},
 	{"10 filter: a new watch does not wait for the polls that lack its target", violation.Watch, []edit{{watchDir + "target_list.go",
 		"isOmitted := f.omits(g)", "isOmitted := false"}}},
 	{"10 filter: a poll is served although earlier targets were lost", violation.Watch, []edit{{watchDir + "filter.go",

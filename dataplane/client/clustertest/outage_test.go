@@ -141,7 +141,7 @@ func TestDirectClientOutlastsItsOnlyServer(t *testing.T) {
 	}
 }
 
-// A third of the partitions is down, so no node could resume the watch. The changes of the others are rare.
+// A third of the partitions is down, so no other node would do better. The changes of the others are rare.
 func TestQuietMirrorOutlastsLossOfPartitions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -134,6 +134,7 @@ func samples() map[string][]byte {
 		"poll that replays": wire.AppendPoll(nil, &watch.Poll{Kind: watch.Replay, Target: digest}),
 		"poll that skips":   wire.AppendPoll(nil, &watch.Poll{Kind: watch.Skip, Target: digest}),
 		"poll that hurries": wire.AppendPoll(nil, &watch.Poll{Kind: watch.Hurry}),
+		"poll for locks":    wire.AppendPoll(nil, &watch.Poll{Kind: watch.Locks}),
 		"changes with gaps": wire.AppendPollResult(nil, &watch.PollResult{
 			Batches: []watch.Batch{{Skipped: 2, Cost: 3}},
 		}),

@@ -164,7 +164,7 @@ func (r *fakeReader) readBatch(f watch.Followed, q history.Query) (watch.Batch, 
 	return watch.ReadBatch(f.Partition, f.At.Lineage, r.watches.histories[f.Partition], f.At, q), true
 }
 
-func (r *fakeReader) Changes(p watch.Poll) (watch.Batch, error) {
+func (r *fakeReader) Changes(p watch.Poll, _ func() bool) (watch.Batch, error) {
 	result, _ := p.Read(r.readBatch, watch.MaxBatchBytes)
 	if result.Batches[0].Span() == 0 {
 		return watch.Batch{}, watch.ErrNoHistory
@@ -186,13 +186,20 @@ func (r *fakeReader) Await(ready <-chan struct{}) error {
 	}
 }
 
-func (r *fakeReader) Sleep(d time.Duration) error {
+func (r *fakeReader) AwaitFor(ready <-chan struct{}, d time.Duration) (bool, error) {
 	select {
+	case <-ready:
+		return true, nil
 	case <-time.After(d):
-		return nil
+		return false, nil
 	case <-r.ctx.Done():
-		return context.Cause(r.ctx)
+		return false, context.Cause(r.ctx)
 	}
+}
+
+// Map returns a map of cluster version 5, so that a new watch needs no lock checks, which the fake does not provide.
+func (r *fakeReader) Map() *partition.Map {
+	return &partition.Map{ClusterVersion: partition.ClusterVersion5}
 }
 
 func (r *fakeReader) Now() time.Time { return time.Now() }

@@ -39,6 +39,7 @@ const (
 	headerExplain        = "Holdfast-Explain"
 	headerIdempotencyKey = "Idempotency-Key"
 	headerLastEventID    = "Last-Event-Id"
+	headerPrefer         = "Prefer"
 )
 
 // All responses share these header values, so no code may modify them.

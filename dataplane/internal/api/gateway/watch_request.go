@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"net/http"
+	"regexp"
 	"strings"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
@@ -28,6 +29,7 @@ type watchParameters struct {
 	Values       bool      `json:"values,omitempty"`
 	Initial      bool      `json:"initial,omitempty"`
 	Ignore       *string   `json:"ignore,omitempty"`
+	Transactions *string   `json:"transactions,omitempty"`
 	Cursor       string    `json:"cursor,omitempty"`
 }
 
@@ -53,12 +55,31 @@ func (s *stream) parse() (q watch.Request, p *problem) {
 		return q, badCursor
 	}
 
+	q.IsWhole = q.IsWhole || prefersWholeTransactions(s.r.Header)
 	q.Values = params.Values
 	q.Initial = params.Initial
 	s.wantsValues = params.Values
 	s.position = params.Cursor
 	return q, nil
 }
+
+// prefersWholeTransactions reports whether the Prefer header (RFC 7240) asks for whole transactions. Unlike the
+// parameter, the header does not make a node of an earlier release reject the watch.
+func prefersWholeTransactions(h http.Header) bool {
+	for _, line := range h[headerPrefer] {
+		for _, preference := range strings.Split(quotedString.ReplaceAllString(line, ""), ",") {
+			name, _, _ := strings.Cut(preference, ";")
+			name, _, _ = strings.Cut(name, "=")
+			if strings.EqualFold(strings.TrimSpace(name), "whole-transactions") {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// quotedString matches a quoted value in a header, in which commas and semicolons separate nothing.
+var quotedString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 
 // parseWatchQuery parses the query of a GET.
 func parseWatchQuery(r *http.Request) (params watchParameters, p *problem) {
@@ -108,9 +129,11 @@ func (b *watchParameters) setParameter(name, value string) *problem {
 		b.Initial = value == "true"
 	case name == "ignore":
 		b.Ignore = &value
+	case name == "transactions":
+		b.Transactions = &value
 	default:
 		return badParameter.withf("the query parameter %s is not supported; use prefix, key, values=true, "+
-			"initial=true and ignore=ttl, and send a cursor as Last-Event-ID", quoteInput(name+"="+value))
+			"initial=true, ignore=ttl and transactions=whole, and send a cursor as Last-Event-ID", quoteInput(name+"="+value))
 	}
 	return nil
 }
@@ -160,8 +183,11 @@ func (b *watchParameters) target(invalid *problem) (t watch.Target, p *problem) 
 		return t, keyTooLong.with("the key or prefix is too long; the limit is 1024 bytes")
 	case b.Ignore != nil && *b.Ignore != "ttl":
 		return t, invalid.with("ignore " + quoteInput(*b.Ignore) + " is not supported; use ttl")
+	case b.Transactions != nil && *b.Transactions != "whole":
+		return t, invalid.with("transactions " + quoteInput(*b.Transactions) + " is not supported; use whole")
 	}
 
 	t.IgnoreTTL = b.Ignore != nil
+	t.IsWhole = b.Transactions != nil
 	return t, nil
 }

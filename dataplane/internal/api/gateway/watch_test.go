@@ -301,7 +301,8 @@ func TestInvalidWatches(t *testing.T) {
 			"?key=a&key_base64=YQ==": "bad-parameter", "?prefix=a&prefix=a": "bad-parameter",
 			"?prefix=a;b": "bad-parameter", "?prfix=a": "bad-parameter", "?Prefix=a": "bad-parameter",
 			"?prefix=&values=1": "bad-parameter", "?prefix=&initial=": "bad-parameter",
-			"?prefix=&ignore=all": "bad-parameter", "?prefix=&cursor=x": "bad-parameter", "?prefix_base64=*": "bad-parameter",
+			"?prefix=&transactions=all": "bad-parameter",
+			"?prefix=&ignore=all":       "bad-parameter", "?prefix=&cursor=x": "bad-parameter", "?prefix_base64=*": "bad-parameter",
 			"?key=": "empty-key", "?key=" + long: "key-too-long", "?prefix=" + long: "key-too-long",
 		} {
 			n.do("GET", "/v1/watch"+query, "").want(t, 400, code)

@@ -66,7 +66,7 @@ func (r *reader) Page(after []byte, offsetsOnly bool) (listing.Page, error) {
 }
 
 // Changes implements watch.Reader. It asks this node's replica first, and then the others.
-func (r *reader) Changes(p watch.Poll) (watch.Batch, error) {
+func (r *reader) Changes(p watch.Poll, isDown func() bool) (watch.Batch, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, readTimeout)
 	defer cancel()
 
@@ -97,6 +97,9 @@ func (r *reader) Changes(p watch.Poll) (watch.Batch, error) {
 		if missing == len(nodes) || hasWaitedInVain {
 			return watch.Batch{}, watch.ErrNoHistory
 		}
+		if missing == 0 && isDown() {
+			return watch.Batch{}, watch.ErrDown
+		}
 		wait.Sleep(ctx, retryInterval)
 	}
 
@@ -122,21 +125,30 @@ func (r *reader) Skip(p watch.Poll) ([]watch.Batch, error) {
 	return r.fetcher.skip(r.ctx, p)
 }
 
-func (r *reader) Await(ready <-chan struct{}) error { return receive(r, ready) }
+func (r *reader) Await(ready <-chan struct{}) error {
+	_, err := r.receive(ready, nil)
+	return err
+}
 
-func (r *reader) Sleep(d time.Duration) error { return receive(r, time.After(d)) }
+func (r *reader) AwaitFor(ready <-chan struct{}, d time.Duration) (isReady bool, _ error) {
+	return r.receive(ready, time.After(d))
+}
 
-// receive waits for a value from a channel, or returns why the watch must end.
-func receive[T any](r *reader, c <-chan T) error {
+// receive waits for a token or for the timeout, or returns why the watch must end.
+func (r *reader) receive(ready <-chan struct{}, timeout <-chan time.Time) (isReady bool, _ error) {
 	select {
-	case <-c:
-		return nil
+	case <-ready:
+		return true, nil
+	case <-timeout:
+		return false, nil
 	case <-r.ctx.Done():
-		return context.Cause(r.ctx)
+		return false, context.Cause(r.ctx)
 	case <-r.stopped:
-		return r.fenced()
+		return false, r.fenced()
 	}
 }
+
+func (r *reader) Map() *partition.Map { return r.fetcher.cluster.Map() }
 
 // Now does not read the clock of leases, because the hub compares the result with the times that Hub.Flush receives
 // from time.Now. These times affect only the pace of a watch.

@@ -37,6 +37,10 @@ func (s *Source) Read(f watch.Followed, q history.Query) (watch.Batch, bool) {
 // Await returns the reply to another node's poll. It waits for a change that the poll asks for, until the poll is
 // hurried, its time is over or ctx is done.
 func (s *Source) Await(ctx context.Context, p *watch.Poll) *watch.PollResult {
+	if p.Kind == watch.Locks {
+		return s.locks(p)
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, min(p.Wait, PollInterval))
 	defer cancel()
 
@@ -60,6 +64,19 @@ func (s *Source) Await(ctx context.Context, p *watch.Poll) *watch.PollResult {
 			isOver = true
 		}
 	}
+}
+
+// locks returns the reply to a Locks poll, which covers the partitions that this node serves as primary.
+func (s *Source) locks(p *watch.Poll) *watch.PollResult {
+	r := &watch.PollResult{}
+	for _, f := range p.Partitions {
+		if b, ok := s.Published.Locks(f.Partition, s.Now); ok {
+			r.Batches = append(r.Batches, b)
+		} else {
+			r.Others = append(r.Others, f.Partition)
+		}
+	}
+	return r
 }
 
 func (s *Source) hasChanges(p *watch.Poll) bool {

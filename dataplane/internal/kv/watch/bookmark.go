@@ -60,14 +60,19 @@ func (h *Hub) sendDueBookmarks(now time.Time) {
 
 // sendBookmark sends a group its pending changes, and then a bookmark. The caller holds mu.
 //
-// Bookmarks are small and share their offsets. They bypass the queue, because those of many quiet groups would
+// Bookmarks are small and usually share their offsets. They bypass the queue, because those of many quiet groups would
 // otherwise displace changes that slower clients still need.
 func (h *Hub) sendBookmark(g *group, now time.Time) {
 	if len(g.pending) > 0 {
 		h.flush(g, now)
 	}
 
-	c := &Content{Events: []Event{{Kind: Bookmark, Behind: h.behind(g)}}, Offsets: h.offsetsOf(g), bookmarkAt: now}
+	behind := h.behind(g.first, g.count)
+	if g.gate != nil && !g.gate.isEmpty() {
+		behind = union(behind, g.gate.overdue(now))
+	}
+
+	c := &Content{Events: []Event{{Kind: Bookmark, Behind: behind}}, Offsets: h.cursorOf(g), bookmarkAt: now}
 	if g.watches > 1 {
 		c.encodings.room = encodingFactor * c.Size()
 	}
@@ -76,11 +81,11 @@ func (h *Hub) sendBookmark(g *group, now time.Time) {
 	g.needsCursor = false
 }
 
-func (h *Hub) behind(g *group) []partition.ID {
+func (h *Hub) behind(first partition.ID, count int) []partition.ID {
 	if h.Behind == nil {
 		return nil
 	}
-	return h.Behind(g.first, g.count)
+	return h.Behind(first, count)
 }
 
 // isStaleBookmark reports whether a message is a bookmark that has waited so long for a slow client that it no longer

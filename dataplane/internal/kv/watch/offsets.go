@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"sync"
 
 	"github.com/cespare/xxhash/v2"
@@ -22,9 +23,14 @@ type Offsets struct {
 	First partition.ID
 	List  []Offset
 
+	unknown []partition.ID // only in the hub's offsets: the partitions whose elements of List are not set
+
 	once   sync.Once
 	cursor string
 }
+
+// clone returns a copy that the caller may change until it shares it.
+func (p *Offsets) clone() *Offsets { return &Offsets{First: p.First, List: slices.Clone(p.List)} }
 
 // Cursor is the parsed form of the token with which a client resumes a watch. Unlike Offsets, it contains only a hash
 // of the lineages. The zero Cursor matches no offsets, so the watch begins again with a Resync event.
@@ -126,14 +132,15 @@ func (c *Cursor) resolve(now *Offsets) (*Offsets, bool) {
 	return p, true
 }
 
-// covers reports whether p is at least as far as q in every partition.
-func (p *Offsets) covers(q *Offsets) bool {
-	for i := range p.List {
+// partitionsShortOf returns the partitions in which p is unknown, or not as far as q. q may be nil.
+func (p *Offsets) partitionsShortOf(q *Offsets) []partition.ID {
+	var short []partition.ID
+	for i := 0; q != nil && i < len(p.List); i++ {
 		if p.List[i].Sequence < q.List[i].Sequence {
-			return false
+			short = append(short, p.First+partition.ID(i))
 		}
 	}
-	return true
+	return union(short, p.unknown)
 }
 
 // sameLineages reports whether p and q agree on the lineage of every partition.

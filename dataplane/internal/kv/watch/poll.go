@@ -25,6 +25,8 @@ const (
 	Skip
 	// Hurry names no partitions. It makes the receiver reply to the sender's waiting Follow polls now.
 	Hurry
+	// Locks asks serving primaries for a LocksBatch each. It requires cluster version 6.
+	Locks
 )
 
 // Poll asks a node for the new entries of followed partitions.

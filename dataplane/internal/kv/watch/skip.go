@@ -108,6 +108,9 @@ func (w *watch) charge(work skipWork) error {
 		return nil
 	}
 	w.mayResync = false
+	if len(w.hub.behind(w.group.first, w.group.count)) > 0 {
+		return nil // the contents cannot be read while a partition is down
+	}
 	return w.resyncIfSmall()
 }
 

@@ -104,20 +104,12 @@ func (f *feed) omits(g *group) bool {
 }
 
 // markAwaited marks the partitions for which a watch at these offsets has to wait, so that their polls are hurried. at
-// may be nil. isCovered means that every batch that the hub takes from now on will contain the group's changes.
-func (g *group) markAwaited(at *Offsets) (isCovered bool) {
+// may be nil. It returns the partitions whose next batch may lack the group's changes.
+func (g *group) markAwaited(at *Offsets) (omitted []partition.ID) {
 	h := g.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	// Thousands of watches may wait as long as an outage lasts, so they must not check every partition each time.
-	if f := &h.feeds[h.unknown]; g.count > 1 && !f.isKnown {
-		f.isAwaited = true
-		h.signal()
-		return false
-	}
-
-	isCovered = true
 	for i := range g.count {
 		f := &h.feeds[int(g.first)+i]
 		isOmitted := f.omits(g)
@@ -126,9 +118,11 @@ func (g *group) markAwaited(at *Offsets) (isCovered bool) {
 			f.isAwaited = true
 			h.signal()
 		}
-		isCovered = isCovered && !isOmitted
+		if isOmitted {
+			omitted = append(omitted, g.first+partition.ID(i))
+		}
 	}
-	return isCovered
+	return omitted
 }
 
 // TakeAwaited returns the partitions for which a watch has waited since the last call. The host sends Hurry to the

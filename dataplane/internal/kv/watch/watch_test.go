@@ -170,9 +170,9 @@ type countingReader struct {
 	waits atomic.Int64
 }
 
-func (r *countingReader) Sleep(d time.Duration) error {
+func (r *countingReader) AwaitFor(ready <-chan struct{}, d time.Duration) (bool, error) {
 	r.waits.Add(1)
-	return r.reader.Sleep(d)
+	return r.reader.AwaitFor(ready, d)
 }
 
 // A watch that has missed many changes also gets those that come meanwhile, although the messages with them

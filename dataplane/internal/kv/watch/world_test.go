@@ -32,6 +32,12 @@ type world struct {
 	pageSize  int
 	polls     atomic.Int64 // the calls of Changes and Skip
 	stop      chan struct{}
+
+	version      partition.ClusterVersion
+	isDown       [partitions]atomic.Bool // no replica of the partition responds
+	unfinished   [partitions]entry.Unfinished
+	transactions uint64
+	checks       int // the partitions that were asked for their locks
 }
 
 func newWorld(t *testing.T) *world {
@@ -42,6 +48,7 @@ func newWorld(t *testing.T) *world {
 		values:   map[string]*entry.Entry{},
 		lineage:  7,
 		pageSize: 2,
+		version:  partition.LatestClusterVersion,
 		stop:     make(chan struct{}),
 	}
 	for i := range w.histories {
@@ -51,8 +58,10 @@ func newWorld(t *testing.T) *world {
 }
 
 // apply commits an entry.
-func (w *world) apply(e *entry.Entry) {
-	id := partition.Of(e.Write(0).Key, partitions)
+func (w *world) apply(e *entry.Entry) { w.applyIn(partition.Of(e.Write(0).Key, partitions), e) }
+
+func (w *world) applyIn(id partition.ID, e *entry.Entry) {
+	e.ClusterVersion = w.version
 	e.Request.Counter = 1
 	e.Place(entry.Position{Sequence: w.histories[id].Last() + 1, Epoch: 1}, 0)
 	for i := range e.WriteCount() {
@@ -62,6 +71,7 @@ func (w *world) apply(e *entry.Entry) {
 			w.values[string(write.Key)] = write
 		}
 	}
+	w.unfinished[id].Apply(e)
 	w.histories[id].Add([]*entry.Entry{e})
 }
 
@@ -73,6 +83,9 @@ func (w *world) put(key, value string) {
 // feed passes everything on to the watches.
 func (w *world) feed() {
 	for _, f := range w.hub.Followed(nil) {
+		if w.isDown[f.Partition].Load() {
+			continue
+		}
 		b := ReadBatch(f.Partition, w.lineage, w.histories[f.Partition], f.At, AllEntries())
 		if w.hub.Take(f, &b) {
 			w.hub.Restart(f.Partition)
@@ -80,6 +93,16 @@ func (w *world) feed() {
 		}
 	}
 	w.hub.Flush(time.Now())
+
+	asked, round := w.hub.BeginChecks()
+	for _, f := range asked {
+		if id := f.Partition; !w.isDown[id].Load() {
+			w.checks++
+			at := Offset{w.lineage, w.histories[id].Last()}
+			w.hub.TakeChecks(round, []Batch{LocksBatch(id, at, w.unfinished[id].Entries())})
+		}
+	}
+	w.hub.EndChecks(asked)
 }
 
 // reader is the Reader of one watch.
@@ -114,7 +137,15 @@ func (w *world) read(f Followed, q history.Query) (Batch, bool) {
 	return ReadBatch(f.Partition, w.lineage, w.histories[f.Partition], f.At, q), true
 }
 
-func (w *world) Changes(p Poll) (Batch, error) {
+func (w *world) Changes(p Poll, isDown func() bool) (Batch, error) {
+	for w.isDown[p.Partitions[0].Partition].Load() {
+		if isDown() {
+			return Batch{}, ErrDown
+		}
+		if err := w.sleep(hubCheckInterval); err != nil {
+			return Batch{}, err
+		}
+	}
 	if w.onChanges != nil {
 		w.onChanges()
 	}
@@ -141,13 +172,28 @@ func (w *world) Await(ready <-chan struct{}) error {
 	}
 }
 
-func (w *world) Sleep(d time.Duration) error {
+func (w *world) AwaitFor(ready <-chan struct{}, d time.Duration) (bool, error) {
 	select {
+	case <-ready:
+		return true, nil
 	case <-time.After(d):
-		return nil
+		return false, nil
 	case <-w.stop:
-		return errDone
+		return false, errDone
 	}
+}
+
+func (w *world) sleep(d time.Duration) error {
+	_, err := w.AwaitFor(nil, d)
+	return err
+}
+
+func (w *world) Map() *partition.Map {
+	m := &partition.Map{ClusterVersion: w.version, Partitions: make([]partition.Configuration, partitions)}
+	for i := range m.Partitions {
+		m.Partitions[i].Lineage = w.lineage
+	}
+	return m
 }
 
 func (w *world) Now() time.Time { return time.Now() }

@@ -76,7 +76,7 @@ func walkPoll(w *codec.Walker, p *watch.Poll) {
 	case watch.Replay, watch.Skip:
 		walkDigest(w, &p.Target)
 	default:
-		w.Check(p.Kind == watch.Hurry, "poll kind")
+		w.Check(p.Kind == watch.Hurry || p.Kind == watch.Locks, "poll kind")
 	}
 }
 

@@ -137,7 +137,7 @@ func TestPollRoundTrip(t *testing.T) {
 			}
 			return watch.Followed{Partition: drawPartition(t)}
 		})}
-		poll.Kind = watch.PollKind(rapid.IntRange(0, int(watch.Hurry)).Draw(t, "kind"))
+		poll.Kind = watch.PollKind(rapid.IntRange(0, int(watch.Locks)).Draw(t, "kind"))
 		drawDigest := func(t *rapid.T) watch.Digest { return rapid.Make[watch.Digest]().Draw(t, "digest") }
 		switch poll.Kind {
 		case watch.Follow:
