@@ -71,7 +71,7 @@ func TestWatchesAtNodeThatIsCutOff(t *testing.T) {
 	}
 }
 
-// No node can resume a watch while one of its partitions has no reachable replica, so a running watch must stay.
+// No other node would do better while a partition has no reachable replica, so a running watch must stay.
 func TestWatchOutlastsLossOfPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
