@@ -199,6 +199,7 @@ func (t *faultsTest) run(ctx context.Context) error {
 	outages := printReport(os.Stdout, operations, append(t.faults, t.starved...), took)
 	fmt.Printf("%d writes were retried with their Idempotency-Key, and got the first response\n", t.workload.Retries.Load())
 	if t.ledger != nil {
+		fmt.Println(&t.mirrors)
 		fmt.Println(t.ledger.Summarize(t.start))
 	}
 	fmt.Println(&t.workload.Checked)
@@ -213,7 +214,7 @@ func (t *faultsTest) run(ctx context.Context) error {
 	if f.Rented {
 		fmt.Println(t.cold)
 	}
-	return cmp.Or(t.checkEnough(), t.checkEnoughOfEach(findings))
+	return cmp.Or(t.checkEnough(), t.checkEnoughOfEach(findings), checkEnoughViews(&t.mirrors, t.ledger, minViews))
 }
 
 // injectUnderLoad returns when the cluster has recovered from the last fault, and all clients have stopped.
@@ -245,6 +246,7 @@ func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 	}
 	load.Go(func() error { t.watchRecovery(loading); return nil })
 	load.Go(func() error { t.starved = t.watchStarvation(loading); return nil })
+	startMirrors(loading, &load, &t.mirrors, t.workload, t.ledger, t.flags.Seed)
 	if !t.only.isLong {
 		for i := range t.flags.Tellers {
 			load.Go(func() error { return runTeller(loading, t.workload, t.ledger, firstTeller+i, t.flags.Seed) })

@@ -59,6 +59,8 @@ type nemesis struct {
 	lacksExactWatch atomic.Bool
 	hasSnapshots    atomic.Bool
 
+	mirrors workload.Mirrors
+
 	mu          sync.Mutex // two faults may be injected at the same time
 	faults      []*fault
 	unreachable []*cluster.Member // nodes whose links are cut

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -120,6 +121,7 @@ type observation struct {
 
 	workload *workload.Workload
 	ledger   *ledger.Ledger
+	mirrors  workload.Mirrors
 }
 
 // checkAccess reports missing permissions before the clients could mistake them for faults. It leaves no key behind.
@@ -177,6 +179,7 @@ func (o *observation) run(ctx context.Context, dir string) error {
 
 	operations := recorder.Operations()
 	printSummary(o.out, operations, took)
+	fmt.Fprintln(o.out, &o.mirrors)
 	fmt.Fprintln(o.out, o.ledger.Summarize(o.workload.Start))
 	fmt.Fprintln(o.out, &o.workload.Checked)
 	findings := workload.Check(operations, streams, o.target.partitions, o.flags.CheckTimeout, filepath.Join(dir, visualizationFile))
@@ -190,7 +193,7 @@ func (o *observation) run(ctx context.Context, dir string) error {
 	case errFinal != nil || errDelete != nil:
 		return inconclusive("the cluster has not recovered within %v: %w", o.flags.Recovery, errors.Join(errFinal, errDelete))
 	}
-	return o.checkEnough(operations, findings)
+	return cmp.Or(o.checkEnough(operations, findings), checkEnoughViews(&o.mirrors, o.ledger, minObservedOfEach))
 }
 
 // load runs the clients, and prints their progress.
@@ -200,6 +203,7 @@ func (o *observation) load(ctx context.Context, seed uint64) error {
 
 	w := o.workload
 	load, ctx := errgroup.WithContext(ctx) // after a client has failed, the run cannot pass
+	startMirrors(ctx, load, &o.mirrors, w, o.ledger, seed)
 	for i := range o.flags.Clients {
 		load.Go(func() error { return w.RunClient(ctx, i+1, seed) })
 	}

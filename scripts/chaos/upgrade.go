@@ -170,6 +170,7 @@ func (u *upgrade) run(ctx context.Context) error {
 		if err := u.checkOldIsRejected(ctx); err != nil {
 			return err
 		}
+		u.mirrors.MayBeTorn.Store(u.new.clusterVersion < partition.ClusterVersion6)
 	}
 	if err := u.checkRestore(ctx); err != nil {
 		return err

@@ -18,8 +18,9 @@ func (n *nemesis) lacksOrder(m *cluster.Member) bool {
 	return found
 }
 
-// expectOldGuarantees makes the Redis clients demand only what the old binary promises. They must not have started.
+// expectOldGuarantees makes the clients demand only what the old binary promises. They must not have started.
 func (u *upgrade) expectOldGuarantees() {
+	u.mirrors.MayBeTorn.Store(u.old.clusterVersion < partition.ClusterVersion6)
 	if !u.old.lacksOrder() {
 		return
 	}

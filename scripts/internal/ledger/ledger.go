@@ -141,6 +141,10 @@ func (l *Ledger) CheckGroup(group State) error {
 	defer l.mu.Unlock()
 
 	l.groupReads++
+	return checkSum(group)
+}
+
+func checkSum(group State) error {
 	var sum int64
 	for _, balance := range group {
 		sum += balance
@@ -158,11 +162,16 @@ func (l *Ledger) Audit(state State, requested time.Time) error {
 
 // AuditBetween checks that a state of all keys is from a moment between two times.
 func (l *Ledger) AuditBetween(state State, from, to time.Time) error {
+	l.mu.Lock()
+	l.audits++
+	l.mu.Unlock()
+	return l.audit(state, from, to)
+}
+
+func (l *Ledger) audit(state State, from, to time.Time) error {
 	keys := l.Keys()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-
-	l.audits++
 
 	// Replay the transfers whose receipts are in the state.
 	want := State{}
