@@ -117,3 +117,32 @@ func TestMirrorResumesDuringOutage(t *testing.T) {
 		}
 	})
 }
+
+// The client prefers n1, which passes its readiness check because it serves its own partitions.
+func TestRenewedStreamDoesNotStayAtCutOffNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startVirtualCluster(t, 1, func(c *dataplane.Config) { c.Limits.MaxConnectionAge = 8 * time.Second })
+		m, err := c.connect(client.ServerSide, c.nodes[:2]...).Mirror(t.Context(), "k")
+		must(t, err)
+		defer m.Close()
+
+		key := "k"
+		for c.group.Leader().Map().Partitions[partition.OfString(key, virtualPartitions)].Primary != "n2" {
+			key += "k"
+		}
+		c.group.Network.CutBoth("n1", "n2")
+		c.group.Network.CutBoth("n1", "n3")
+		<-time.After(time.Minute) // a running stream leaves n1 only after a while
+
+		writer := c.connect(client.ServerSide, c.nodes[1])
+		for i := range 15 {
+			_, err := writer.Put(t.Context(), key, []byte(strconv.Itoa(i)))
+			must(t, err)
+			<-time.After(4 * time.Second)
+			if item, _ := m.View().Get(key); string(item.Value) != strconv.Itoa(i) {
+				t.Fatalf("4 s after write %d: got %q", i, item.Value)
+			}
+		}
+	})
+}
