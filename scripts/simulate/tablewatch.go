@@ -13,7 +13,7 @@ var wholeWatchRules = []rule{
 	{"M2 a check counts before the hub has reached it", violation.Watch, []edit{{watchDir + "lock_check.go",
 		"c.ahead != nil && c.ahead.sequence <= f.at.Sequence", "c.ahead != nil"}}},
 	{"M3 a unit overtakes the earlier writes of its hash slots", violation.Watch, []edit{{watchDir + "gate.go",
-		"first.sequence < w.place {", "false {"}}},
+		"if !other.unit.isReleased() {", "if false {"}}},
 	{"M4 a message releases its own changes", violation.Watch, []edit{{watchDir + "gate.go",
 		"if !wasIdle || !g.isEmpty() {", "if !wasIdle {"}}},
 	{"M5 a cursor includes withheld changes", violation.Watch, []edit{{watchDir + "gate.go",

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"container/list"
 	"slices"
 	"time"
@@ -271,11 +272,18 @@ func (g *gate) release(complete *unit) {
 	}
 }
 
-// blockerOf returns a withheld unit that must be released before u, or nil.
+// blockerOf returns a withheld unit that must be released before u, or nil. It returns the nearest one, so that the
+// units behind a stuck transaction form a chain. If all waited for the first one, releasing them could take quadratic
+// time, which was several seconds for a hot key after an outage of 15 s.
 func (g *gate) blockerOf(u *unit) *unit {
+	bySequence := func(w slotWrite, sequence uint64) int { return cmp.Compare(w.sequence, sequence) }
 	for _, w := range u.writes {
-		if first := g.bySlot[w.slot][0]; first.sequence < w.place {
-			return first.unit
+		writes := g.bySlot[w.slot]
+		earlier, _ := slices.BinarySearchFunc(writes, w.place, bySequence)
+		for _, other := range slices.Backward(writes[:earlier]) {
+			if !other.unit.isReleased() {
+				return other.unit
+			}
 		}
 	}
 	return nil

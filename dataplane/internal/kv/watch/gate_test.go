@@ -266,6 +266,27 @@ func TestTransactionsThatFinishInOppositeOrdersAreReleased(t *testing.T) {
 	})
 }
 
+// Each release must visit only a few units, or the end of an outage would keep the hub's lock for seconds.
+func TestUnitsBehindStuckTransactionFormAChain(t *testing.T) {
+	run(t, func(t *testing.T, w *world) {
+		c := w.connect("")
+		stuck := w.prepare(false, keyIn(0, "from"), keyIn(3, "hot")).decide()
+		const writes = 100
+		for range writes {
+			w.put(keyIn(3, "hot"), "v")
+		}
+		c.want("")
+
+		for u := range w.hub.groups[c.request.Target].gate.withheld {
+			if len(u.waiters) > 1 {
+				t.Fatalf("unit %d has %d waiters, want at most one", u.number, len(u.waiters))
+			}
+		}
+		stuck.finish(0)
+		c.want("hot from" + strings.Repeat(" hot", writes))
+	})
+}
+
 func TestNewWatchWaitsOnlyForLocksOnItsKeys(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		w.prepare(false, keyIn(1, "a"), keyIn(3, "a"))
