@@ -12,6 +12,8 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
+const javaScriptClient = "../../dataplane/client/js"
+
 // runNodeTool runs node or npm in a directory. It skips the test if the program is not installed.
 func runNodeTool(t *testing.T, dir, program string, args ...string) {
 	t.Helper()
@@ -46,7 +48,7 @@ func TestJavaScriptClient(t *testing.T) {
 	plainOnly(t)
 	t.Parallel()
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
-	runNodeTool(t, "testdata/web", "node", "client.test.js", c.Nodes[0].URL())
+	runNodeTool(t, javaScriptClient, "node", "client.test.js", c.Nodes[0].URL())
 }
 
 func TestTypeScriptClients(t *testing.T) {
@@ -54,7 +56,7 @@ func TestTypeScriptClients(t *testing.T) {
 	nightlyOnly(t)
 	t.Parallel()
 	dir := installWebProject(t)
-	must(t, os.CopyFS(filepath.Join(dir, "node_modules/@holdfast-io/client"), os.DirFS("../../docs/use/shared-list")))
+	must(t, os.CopyFS(filepath.Join(dir, "node_modules/@holdfast-io/client"), os.DirFS(javaScriptClient)))
 	document, err := filepath.Abs("../../coordinator/ops/openapi/openapi.yaml")
 	must(t, err)
 
@@ -84,5 +86,5 @@ func scriptOfGuide(t *testing.T) []byte {
 func TestJavaScriptClientBacksOff(t *testing.T) {
 	plainOnly(t)
 	t.Parallel()
-	runNodeTool(t, "testdata/web", "node", "backoff.test.js")
+	runNodeTool(t, javaScriptClient, "node", "backoff.test.js")
 }

@@ -10,8 +10,7 @@ import (
 	"path"
 )
 
-// The JavaScript client lives next to its example, which can therefore be served without a build step.
-const clientDir = "docs/use/shared-list/"
+const clientDir = "dataplane/client/js/"
 
 var npmFiles = []string{clientDir + "package.json", clientDir + "holdfast.js", clientDir + "holdfast.d.ts", "LICENSE"}
 

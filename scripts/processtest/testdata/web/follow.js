@@ -1,5 +1,5 @@
 // TestWatchersAtNodeThatIsCutOff runs this file. It prints the events of a watch that begins at the first of the nodes.
-import { Holdfast } from "../../../../docs/use/shared-list/holdfast.js";
+import { Holdfast } from "../../../../dataplane/client/js/holdfast.js";
 
 const { random } = Math;
 Math.random = () => 0;

@@ -1,13 +1,12 @@
 // Tests of holdfast.js that require no npm package. TestJavaScriptClient runs them with the URL of a node.
 import assert from "node:assert/strict";
-import { randomBytes, webcrypto } from "node:crypto";
+import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import http from "node:http";
 import { describe, it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { escapeSubject, Holdfast } from "../../../../docs/use/shared-list/holdfast.js";
+import { escapeSubject, Holdfast } from "./holdfast.js";
 
-globalThis.crypto ??= webcrypto; // Debian 12 ships Node.js 18
 const node = process.argv[2];
 const store = new Holdfast([node]);
 const text = async (key) => (await store.get(key))?.text();
@@ -287,7 +286,7 @@ describe("a provider that does not respond", { timeout: 60_000 }, () => {
     globalThis.history = { replaceState() {} };
     globalThis.sessionStorage = { getItem: () => JSON.stringify({ state: "s", endpoint }), removeItem() {} };
 
-    const { finishSignIn } = await import("../../../../docs/use/shared-list/sign-in.js");
+    const { finishSignIn } = await import("../../../docs/use/shared-list/sign-in.js");
     await assert.rejects(finishSignIn(), /provider is unavailable/);
   });
 });

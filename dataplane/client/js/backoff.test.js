@@ -1,10 +1,8 @@
 // Tests of the delays between the attempts of holdfast.js. They replace fetch and the clock, and so require no node.
 import assert from "node:assert/strict";
-import { webcrypto } from "node:crypto";
 import { describe, it } from "node:test";
-import { Holdfast } from "../../../../docs/use/shared-list/holdfast.js";
+import { Holdfast } from "./holdfast.js";
 
-globalThis.crypto ??= webcrypto; // Debian 12 ships Node.js 18
 
 /**
  * Returns a client whose nth attempt ends with the nth step, and the delays between its attempts so far. The last step
