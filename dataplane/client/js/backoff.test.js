@@ -1,4 +1,4 @@
-// Tests of the delays between the attempts of holdfast.js. They replace fetch and the clock, and so require no node.
+// Tests of the attempts and the streams of holdfast.js. They replace fetch and the clock, and so require no node.
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { Holdfast } from "./holdfast.js";
@@ -10,10 +10,11 @@ import { Holdfast } from "./holdfast.js";
  */
 function simulate(t, steps, { nodeCount = 1, random = 1 } = {}) {
   const nodes = Array.from({ length: nodeCount }, (_, i) => `http://n${i}`);
+  t.mock.method(Math, "random", () => 0); // the client begins at the first node
   const client = new Holdfast(nodes);
 
   let now = 0;
-  t.mock.method(Math, "random", () => random);
+  Math.random.mock.mockImplementation(() => random);
   t.mock.method(Date, "now", () => now);
   t.mock.method(globalThis, "clearTimeout", clearImmediate);
   t.mock.method(globalThis, "setTimeout", (expire, ms) =>
@@ -135,7 +136,7 @@ describe("a watch", () => {
   });
 
   it("stays at a node that is behind while changes arrive", async (t) => {
-    const message = { events: [{ type: "put", key: "k" }, { type: "bookmark", behind: [3] }] };
+    const message = { events: [{ type: "put", key: "k", partition: 0, sequence: 1 }, { type: "bookmark", behind: [3] }] };
     const { client } = simulate(t, [stream(...times(9, message))]);
     let now = 0;
     Date.now.mock.mockImplementation(() => now);
@@ -153,5 +154,72 @@ describe("a watch", () => {
 
   it("does not count the age limit of a stream as a failure", async (t) => {
     assert.deepEqual(await watchDelays(t, 3, [stream({ events: [end(0.05, "max-age")] })]), [50, 50, 50]);
+  });
+});
+
+describe("a watch whose stream has reached its maximum age", () => {
+  const aged = stream({ events: [{ type: "synced" }], cursor: "c" }, { events: [end(0.05, "max-age")] });
+  const cutOff = stream(...times(9, { events: [{ type: "bookmark", behind: [0, 1, 2], partitions: 4 }] }));
+
+  /** Returns the types of the events, and the requests, until the watch has connected three times. */
+  async function follow(t, steps) {
+    const { client } = simulate(t, steps, { nodeCount: 3, random: 0 });
+    const types = [];
+    for await (const { type } of client.watch("k")) {
+      if (type === "connected" && types.filter((earlier) => earlier === type).length === 2) break;
+      types.push(type);
+    }
+    return { types, requests: fetch.mock.calls.map(({ arguments: [url] }) => url.slice("http://".length)) };
+  }
+
+  it("skips a node that is not ready", async (t) => {
+    const { requests } = await follow(t, [aged, reply(503), reply(200), stream()]);
+    assert.deepEqual(requests.slice(0, 4), ["n0/v1/watch", "n1/readyz", "n2/readyz", "n2/v1/watch"]);
+  });
+
+  it("leaves a node that is cut off at its first bookmark", async (t) => {
+    const { types, requests } = await follow(t, [aged, reply(200), cutOff]);
+    assert.deepEqual(types.slice(-3), ["connected", "bookmark", "disconnected"]);
+    assert.equal(requests.at(-1), "n0/v1/watch");
+  });
+});
+
+describe("a mirror", () => {
+  const put = (key, value, partition, sequence) => ({ type: "put", key, value, partition, sequence });
+  const synced = { events: [{ type: "synced" }], cursor: "c" };
+
+  /** Returns the contents of a mirror at the end of each of the streams. */
+  async function contentsAfter(t, ...streams) {
+    const { client } = simulate(t, [...streams, reply(403)]);
+    const contents = [];
+    const onConnection = ({ type }) => {
+      if (type === "disconnected") contents.push([...mirror.view.values()].map(({ key, value }) => key + value).join());
+    };
+    const mirror = await client.mirror("", { onConnection });
+    await assert.rejects(Array.fromAsync(mirror), { status: 403 });
+    return contents;
+  }
+
+  it("keeps a change across streams until a message releases it", async (t) => {
+    const half = { events: [put("a", "1", 5, 31), put("b", "1", 5, 31)], release: [] };
+    const rest = { events: [put("c", "1", 2, 18)], release: [[5, 31], [2, 18]] };
+    assert.deepEqual(await contentsAfter(t, stream(synced, half), stream(half), stream(half, rest)), ["", "", "a1,b1,c1"]);
+  });
+
+  it("applies a kept change that a node of an earlier release replays", async (t) => {
+    const events = [put("a", "1", 5, 31)];
+    assert.deepEqual(await contentsAfter(t, stream(synced, { events, release: [] }), stream({ events })), ["", "a1"]);
+  });
+
+  it("does not go back to a value that a stream replays", async (t) => {
+    const [first, second] = [1, 2].map((n) => ({ events: [put("a", n, 5, n)] }));
+    assert.deepEqual(await contentsAfter(t, stream(synced, first, second), stream(first)), ["a2", "a2"]);
+  });
+
+  it("keeps its contents until a resync is complete", async (t) => {
+    const item = (key) => ({ events: [{ type: "item", key, value: "1" }] });
+    const resync = { events: [{ type: "resync" }] };
+    const streams = [stream(item("a"), synced), stream(resync, item("b")), stream(item("c"), synced)];
+    assert.deepEqual(await contentsAfter(t, ...streams), ["a1", "a1", "c1"]);
   });
 });

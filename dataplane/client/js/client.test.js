@@ -20,7 +20,7 @@ async function proxy(t, ...steps) {
 }
 
 async function forward(request, chunks = request) {
-  const { authorization, ...headers } = request.headers;
+  const { authorization: _, ...headers } = request.headers;
   const upstream = http.request(node + request.url, { method: request.method, headers, agent: false });
   const replied = new Promise((resolve, fail) => upstream.on("response", resolve).on("error", fail));
   for await (const chunk of chunks) upstream.write(chunk);
@@ -79,7 +79,9 @@ describe("a client", { concurrency: true }, () => {
   it("never turns a missing ETag into an unconditional write", async () => {
     const etag = await store.put("guarded", "theirs");
     class Inherited {
-      get ifMatch() {}
+      get ifMatch() {
+        return undefined;
+      }
     }
     const missing = [{ ifMatch: undefined }, { ifMatch: null }, { ifMatch: "" }, new Inherited()];
     const misplaced = [etag, Promise.resolve({ ifMatch: etag }), new Headers({ "If-Match": etag })];
@@ -96,16 +98,21 @@ describe("a client", { concurrency: true }, () => {
   });
 
   it("rejects every option that a call does not take", async () => {
-    const conditions = ["ifMatch", "ifAbsent"];
+    const conditions = ["ifMatch", "ifAbsent", "idempotencyKey"];
     const calls = [
       [(options) => store.get("k", options), []],
       [(options) => store.put("k", "v", options), [...conditions, "ttl", "keepTTL", "contentType"]],
       [(options) => store.setTTL("k", "1s", options), conditions],
       [(options) => store.delete("k", options), conditions],
       [(options) => store.request("DELETE", "k", options), ["headers", "query", "body"]],
-      [(options) => store.list("k", options).next(), ["values", "after", "pageSize", "perKey"]],
-      [(options) => store.transact(increment("k"), options), []],
-      [(options) => store.watch("k", options).next(), []],
+      [(options) => store.list("k", options).next(), ["values", "after", "before", "reverse", "pageSize", "perKey"]],
+      [(options) => store.transact(increment("k"), options), ["idempotencyKey"]],
+      [(options) => store.batch([], options), []],
+      [(options) => store.update([], () => [], options), []],
+      [(options) => store.wait("k", "*", options), ["renewals"]],
+      [(options) => store.watch("k", options).next(), ["renewals"]],
+      [(options) => store.mirror("k", options), ["renewals", "onConnection"]],
+      [(options) => store.lock("k", options), ["ttl", "value", "tokenTTL"]],
     ];
 
     const all = calls.flatMap(([, taken]) => taken);
@@ -232,6 +239,110 @@ describe("a client", { concurrency: true }, () => {
     await assert.rejects(client.watch("k").next(), /signed out/);
   });
 
+  it("reports an unknown outcome although the token function has failed", async (t) => {
+    const tokens = ["first"];
+    const client = new Holdfast(await proxy(t, truncate, reject(401)), () => tokens.pop() ?? Promise.reject(new Error("signed out")));
+    await assert.rejects(client.transact(increment("signed-out")), { message: /signed out/, mayBeApplied: true });
+  });
+
+  it("rejects headers that fetch would not send", async () => {
+    for (const name of ["ifMatch", "contentType", "idempotencyKey"]) {
+      await assert.rejects(store.put("k", "v", { [name]: "a\nb" }), TypeError);
+    }
+    assert.throws(() => new Holdfast([node], "tö€ken"), TypeError);
+  });
+
+  it("keeps binary keys apart, and never writes another key in their place", async () => {
+    await store.batch(["bin/\xfe", "bin/\xff"].map((key) => ({ op: "put", key_base64: btoa(key), value_base64: "/w==" })));
+    const [first, second] = await Array.fromAsync(store.list("bin/", { values: true }));
+
+    assert.notEqual(first.key, second.key);
+    assert.deepEqual([first.value, first.value_base64], ["\ufffd", "/w=="]);
+    await assert.rejects(store.delete(first.key), TypeError);
+    await assert.rejects(store.transact({ then: [{ op: "delete", key: first.key }] }), TypeError);
+  });
+
+  it("retries only those operations of a batch that were not applied", async (t) => {
+    const results = [{ status: 200 }, { status: 503 }, { status: 504, detail: "no primary" }];
+    const partly = (_, response) => response.writeHead(200, { "Holdfast-Node": "n1" }).end(JSON.stringify({ results }));
+    const client = new Holdfast(await proxy(t, partly, pass));
+
+    const error = await client.batch(["a", "b", "c"].map((key) => ({ op: "put", key: `part/${key}`, value: "v" }))).catch((e) => e);
+    assert.deepEqual([error.name, error.mayBeApplied], ["BatchError", true]);
+    assert.deepEqual(error.results.map(({ status }) => status), [200, 200, 504]);
+    assert.deepEqual(await Array.fromAsync(store.list("part/"), ({ key }) => key), ["part/b"]);
+  });
+
+  it("begins an update again after an unknown outcome only if an ETag has changed", async (t) => {
+    async function updateWithConflict(key) {
+      let conflicts = 1;
+      return new Holdfast(await proxy(t, pass, reject(504), pass)).update([key, key], async ([entry]) => {
+        if (conflicts-- > 0) await store.put(key, "theirs");
+        return [{ op: "put", key, value: `${entry?.value}, mine` }];
+      });
+    }
+
+    await assert.rejects(updateWithConflict("contended"), { mayBeApplied: true });
+    assert.equal(await updateWithConflict("contended"), true);
+    assert.equal(await text("contended"), "theirs, mine");
+    assert.equal(await store.update(["contended"], () => []), false);
+  });
+
+  it("gives up on an update that always conflicts", async () => {
+    const update = new Holdfast([node], { timeout: 50 }).update(["hot"], async () => {
+      await store.put("hot", "theirs");
+      return [{ op: "delete", key: "hot" }];
+    });
+    await assert.rejects(update, { status: 412, mayBeApplied: false, isRetryable: true });
+  });
+
+  it("reports renewals to a watch that asks for them", async () => {
+    await store.put("renewal/a", "v");
+    for await (const event of store.watch("renewal/", { renewals: true })) {
+      if (event.type === "synced") await store.setTTL("renewal/a", "1h");
+      if (event.type === "put") return assert.equal(event.refreshed, true);
+    }
+  });
+
+  it("keeps a mirror's value after a renewal, and leaves earlier views unchanged", async () => {
+    const first = await store.put("mirror/a", "v");
+    using mirror = await store.mirror("mirror/");
+    const views = mirror[Symbol.asyncIterator]();
+    const before = (await views.next()).value;
+
+    const second = await store.setTTL("mirror/a", "1h");
+    await views.next();
+    assert.deepEqual([mirror.get("mirror/a").value, mirror.get("mirror/a").etag], ["v", second]);
+    assert.equal(before.get("mirror/a").etag, first);
+
+    const next = views.next();
+    mirror.close();
+    assert.ok((await next).done);
+  });
+
+  it("says why a watch or a mirror cannot begin", async (t) => {
+    const client = new Holdfast(await proxy(t, (_, response) => response.end("<html>")), { timeout: 50 });
+    assert.match((await client.watch("k").next()).value.error.message, /status 200 from a proxy/);
+    await assert.rejects(client.mirror("k"), /status 200 from a proxy/);
+  });
+
+  it("aborts the signal of a lock whose key was deleted", async () => {
+    const lock = await store.lock("deleted", { ttl: "8s", tokenTTL: "1d" });
+    assert.ok(Number((await store.get("{deleted}token")).headers.get("Holdfast-Expires-In")) > 86_000);
+
+    const aborted = once(lock.signal, "abort");
+    await store.delete("{deleted}lock");
+    await aborted;
+    assert.match(lock.signal.reason.message, /deleted or replaced/);
+  });
+
+  it("stops waiting for a lock when its signal is aborted", async () => {
+    await using _ = await store.lock("busy", { ttl: "1h" });
+    await assert.rejects(store.lock("{busy}", { signal: AbortSignal.timeout(100) }), { name: "TimeoutError" });
+    for (const name of ["", "a{", "{}a", undefined]) await assert.rejects(store.lock(name), TypeError);
+    for (const ttl of [30, "30", "999ms", "none"]) await assert.rejects(store.lock("busy", { ttl }), TypeError);
+  });
+
   it("aborts an idle watch", async () => {
     const controller = new AbortController();
     const events = store.watch("idle/", controller);
@@ -255,7 +366,26 @@ describe("a client whose device sleeps", () => {
       if (++issued === 2) wakeLater(t, 600_000);
       return `${issued}`;
     });
-    await assert.rejects(client.transact(increment("late")), { name: "TimeoutError" });
+    await assert.rejects(client.transact(increment("late")), { name: "HoldfastError", mayBeApplied: true });
+  });
+
+  it("knows at once that its lock may have expired", async (t) => {
+    await using lock = await store.lock("sleeper", { ttl: "1m40s" });
+    wakeLater(t, 80_000);
+
+    assert.equal(lock.isHeld, false);
+    assert.equal(lock.signal.reason.name, "LockLost");
+  });
+
+  it("does not take a lock whose response has come late", async (t) => {
+    const late = (request, response) => {
+      wakeLater(t, 80_000);
+      return pass(request, response);
+    };
+    const client = new Holdfast(await proxy(t, pass, late, pass));
+
+    await assert.rejects(client.tryLock("late", { ttl: "100s" }), { name: "LockLost" });
+    assert.equal(await store.wait("{late}lock", "*", { signal: AbortSignal.timeout(60_000) }), null);
   });
 
   it("ends a watch whose new tokens are rejected too", async (t) => {

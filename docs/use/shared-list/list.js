@@ -82,7 +82,7 @@ async function follow(signal) {
   let node;
   let failures = 0;
   try {
-    for await (const event of store.watch(prefix, { signal })) {
+    for await (const event of store.watch(prefix, { renewals: true, signal })) {
       switch (event.type) {
         case "connected":
           node = event.node;
