@@ -181,11 +181,12 @@ full_chaos() {
   chaos "${flags[@]}" "$@"
 }
 
-# These stages only compute, and measure no time. The first five depend on nothing but the sources, so nightly does
+# These stages only compute, and measure no time. The first six depend on nothing but the sources, so nightly does
 # not repeat them.
 ci_background() {
   local -x GOGC=400
   stage lint make lint
+  stage javascript requiring npm make lint-javascript
   stage compatibility make compatibility
   stage workflows make lint-workflows
   stage other-systems other_systems
@@ -199,6 +200,7 @@ ci() {
   stage test env SKIPPED= FULL=1 make test
   in_background ci_background # real processes leave a third of the CPU time
   stage process-tests scripts/check/test.sh process -skip '^TestKilledNodeLosesNoWrite$' # make test has run that one
+  stage clients scripts/check/test.sh clients
   stage large-pages env PAGE_SIZES=16384 scripts/check/test.sh pages -short # as on a Mac; nightly adds 64 KiB
   stage golden-files go run ./scripts/golden check
   stage examples go run ./scripts/chaos examples -duration 4s

@@ -11,6 +11,7 @@
 #   raft         the coordinators' Raft group under random faults; HOLDFAST_TEST_SCHEDULES sets the length
 #   process      the binary as real processes
 #   kill         one of these tests, in which a node is killed
+#   clients      the clients of all languages in the same scenarios
 #
 # Except for fuzz, more arguments go to go test. SKIPPED=FILE appends the names of skipped tests to that file,
 # except for those that run only at night. PAUSES=1 pauses each test binary and its children for 500 ms at random
@@ -71,7 +72,7 @@ case "$kind" in
     go_test -toolexec "'$PWD/scripts/check/test-toolexec.sh'" "$skip_syncs" -p 4 -parallel 4 "$@" $list ./scripts/check/documents
     ;;
   race)
-    list=$(packages '.*' "$sequential|$planting|scripts/(check/documents|processtest)")
+    list=$(packages '.*' "$sequential|$planting|scripts/(check/documents|processtest|clienttest)")
     export GORACE="${GORACE:-} suppressions='$PWD/scripts/check/race-suppressions.txt'"
     # The detector itself can crash when two threads run timers of one synctest bubble (golang/go#78156). So each
     # package gets one thread. The detector finds races by the order of events, and needs no parallelism.
@@ -133,8 +134,12 @@ case "$kind" in
     # The timeout only ends a hang. At night these tests take 35 minutes on two cores, and some machines are half as fast.
     HOLDFAST_BINARY="$PWD/bin/holdfast" go_test -parallel 4 -timeout 120m "$@" $tests
     ;;
+  clients)
+    # Go's test cache does not see the files that the drivers load.
+    HOLDFAST_BINARY="$PWD/bin/holdfast" go_test -count=1 -parallel 4 "$@" ./scripts/clienttest
+    ;;
   *)
-    echo "usage: $0 unit|race|planted|pages|fuzz|walk|raft|scenarios|process|kill" >&2
+    echo "usage: $0 unit|race|planted|pages|fuzz|walk|raft|scenarios|process|kill|clients" >&2
     exit 2
     ;;
 esac
