@@ -44,6 +44,8 @@ type request struct {
 	Else       []request `json:"else"`
 	Delta      int64     `json:"delta"`
 	Absent     bool      `json:"absent"`
+	AtLeast    *int64    `json:"at_least"`
+	AtMost     *int64    `json:"at_most"`
 }
 
 type object = map[string]any
@@ -224,10 +226,16 @@ func operationsOf(requests []request) (operations []client.Op) {
 }
 
 func (r *request) check() client.Check {
-	if r.Absent {
+	switch {
+	case r.Absent:
 		return client.Absent(r.Key)
+	case r.AtLeast != nil:
+		return client.AtLeast(r.Key, *r.AtLeast)
+	case r.AtMost != nil:
+		return client.AtMost(r.Key, *r.AtMost)
+	default:
+		return client.Equals(r.Key, []byte(r.Value))
 	}
-	return client.Equals(r.Key, []byte(r.Value))
 }
 
 func valueResult(v *client.Value, err error) (any, error) {

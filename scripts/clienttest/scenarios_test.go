@@ -97,6 +97,10 @@ func TestTransactions(t *testing.T) {
 		for range 2 {
 			d.call("transact", incrementN+`,"idempotency_key":"order-7"`).returns(`{"succeeded":true,"values":["2"]}`)
 		}
+
+		const bounded = `"checks":[{"key":"@n","at_least":2},{"key":"@n","at_most":2}],` + incrementN
+		d.call("transact", bounded).returns(`{"succeeded":true,"values":["3"]}`)
+		d.call("transact", bounded).returns(`{"succeeded":false,"values":[]}`)
 	})
 }
 
