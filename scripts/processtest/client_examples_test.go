@@ -129,10 +129,6 @@ func exampleLanguages() []exampleLanguage {
 		{"python", "example.py", []string{python}, []string{python, "-c", "import requests"}, []string{
 			"requests.Session()", `requests.Session(); import os; http.headers["Authorization"] = os.environ["BEARER"]`,
 		}},
-		{"javascript", "example.mjs", []string{"node"}, []string{"node", "-e", "fetch"}, []string{
-			"const api", `const fetch = (url, o) =>
-				globalThis.fetch(url, { ...o, headers: { ...o?.headers, Authorization: process.env.BEARER } }); const api`,
-		}},
 		{"java", "Holdfast.java", []string{"java"}, []string{"javac", "--version"}, []string{
 			".build(), BodyHandlers", `.header("Authorization", System.getenv("BEARER")).build(), BodyHandlers`,
 		}},

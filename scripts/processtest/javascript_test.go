@@ -2,10 +2,12 @@ package processtest
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -51,6 +53,55 @@ func TestJavaScriptClient(t *testing.T) {
 	runNodeTool(t, javaScriptClient, "node", "client.test.js", c.Nodes[0].URL())
 }
 
+// The examples of javascript.md form one program, which prints what its comments say.
+func TestJavaScriptGuideWorks(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("npm"); err != nil {
+		t.Skip("needs npm")
+	}
+	program := programOfGuide(t)
+	var want string
+	for _, comment := range regexp.MustCompile(`// prints (.*)`).FindAllStringSubmatch(program, -1) {
+		want += strings.ReplaceAll(comment[1], ", ", "\n") + "\n"
+	}
+
+	plainAndSecure(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}, func(t *testing.T, c *cluster.Cluster) {
+		dir := t.TempDir()
+		source, err := filepath.Abs(javaScriptClient)
+		must(t, err, os.WriteFile(filepath.Join(dir, "package.json"), []byte("{}"), 0o600))
+		runTool(t, dir, "npm", "install", "--install-links", "--offline", "--no-audit", "--cache=cache", source)
+
+		node := c.Nodes[0]
+		arguments := fmt.Sprintf("[%q]", node.URL())
+		cmd := exec.CommandContext(t.Context(), "node", "--input-type=module")
+		if node.ClientCerts != "" {
+			token := tokenText.FindString(mustRun(t, c.Nodes, "token", "create", "--role=admin", "--certs-dir", c.ClientCerts))
+			arguments += fmt.Sprintf(", { token: () => %q }", token+"\n")
+			cmd.Env = append(os.Environ(), "NODE_EXTRA_CA_CERTS="+filepath.Join(node.ClientCerts, "ca.crt"))
+		}
+		cmd.Dir = dir
+		cmd.Stdin = strings.NewReader(regexp.MustCompile(`\["http://.*\]`).ReplaceAllLiteralString(program, arguments))
+
+		if out, err := cmd.CombinedOutput(); err != nil || string(out) != want {
+			t.Errorf("got %v and:\n%s\nwant:\n%s", err, out, want)
+		}
+	})
+}
+
+// programOfGuide joins the examples of javascript.md.
+func programOfGuide(t *testing.T) (program string) {
+	t.Helper()
+	guide, err := os.ReadFile("../../docs/use/javascript.md")
+	must(t, err)
+	for _, block := range codeBlock.FindAllStringSubmatch(string(guide), -1) {
+		program += block[2]
+	}
+	if program == "" {
+		t.Fatal("javascript.md has no examples")
+	}
+	return program
+}
+
 func TestTypeScriptClients(t *testing.T) {
 	plainOnly(t)
 	nightlyOnly(t)
@@ -63,6 +114,7 @@ func TestTypeScriptClients(t *testing.T) {
 	runNodeTool(t, dir, "node", "node_modules/.bin/openapi-ts", "--input", document)
 	runNodeTool(t, dir, "node", "node_modules/.bin/openapi-typescript", document, "--output", "schema.d.ts")
 	must(t, os.WriteFile(filepath.Join(dir, "guide.ts"), scriptOfGuide(t), 0o600))
+	must(t, os.WriteFile(filepath.Join(dir, "program.ts"), []byte(programOfGuide(t)), 0o600))
 	runNodeTool(t, dir, "node", "node_modules/.bin/tsc")
 
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})

@@ -1,6 +1,6 @@
 // A Holdfast client for browsers and Node.js. holdfast.d.ts documents the API, and docs/use/javascript.md introduces
 // the client. It is one file, so that a page can use a copy without a build step. Its retries, watches and locks follow
-// those of the Go client, whose DESIGN.md explains them.
+// those of the Go client, which dataplane/client/DESIGN.md explains.
 
 /** @import * as api from "./holdfast.js" */
 
