@@ -93,12 +93,13 @@ func (r *reader) Changes(p watch.Poll, isDown func() bool) (watch.Batch, error) 
 			}
 		}
 
+		// Beginning again needs all partitions, so the watch would lose the healthy ones too while this one is down.
+		if isDown() {
+			return watch.Batch{}, watch.ErrDown
+		}
 		hasWaitedInVain := missing > 0 && time.Since(startedAt) > silentReplicaWait
 		if missing == len(nodes) || hasWaitedInVain {
 			return watch.Batch{}, watch.ErrNoHistory
-		}
-		if missing == 0 && isDown() {
-			return watch.Batch{}, watch.ErrDown
 		}
 		wait.Sleep(ctx, retryInterval)
 	}

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -271,11 +270,30 @@ func (w *watch) sendOwn(c *Content, a arrival) error {
 
 	w.gate.admit(c, a)
 	c.Offsets = w.gate.cursor(c.Offsets)
-	if int64(w.gate.usage.bytes) > w.hub.limit {
+	if !w.countGate(w.gate.usage) {
 		return ErrNoHistory
 	}
-	if !w.request.Memory.holdGate(w.gate.usage.bytes) {
-		return listing.ErrNoMemory
-	}
 	return w.send(c)
+}
+
+// countGate records the size of the watch's own gate, and reports whether the node has room for it. These gates have a
+// limit of their own, because they last as long as an outage, and would otherwise crowd out the node's other responses.
+func (w *watch) countGate(current usage) (hasRoom bool) {
+	if current == w.counted {
+		return true
+	}
+
+	w.hub.mu.Lock()
+	defer w.hub.mu.Unlock()
+	w.hub.withheldAlone.add(w.counted, -1)
+	w.hub.withheldAlone.add(current, +1)
+	isGrowing := current.bytes > max(w.counted.bytes, freeMemory)
+	w.counted = current
+	return !isGrowing || int64(w.hub.withheldAlone.bytes) <= w.hub.limit
+}
+
+// dropGate ends the watch's own gate, if it has one.
+func (w *watch) dropGate() {
+	w.gate = nil
+	w.countGate(usage{})
 }

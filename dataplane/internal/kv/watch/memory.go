@@ -8,7 +8,7 @@ const freeMemory = 32 << 10
 type Memory struct {
 	reserve func(bytes int) bool
 
-	offsets, page, changes, gate int // in bytes
+	offsets, page, changes int // in bytes
 }
 
 // NewMemory returns a Memory that calls reserve with each new total, in bytes. reserve may wait. If it returns false,
@@ -26,23 +26,13 @@ func (m *Memory) HoldPage(bytes int) bool {
 
 // coversChanges reports whether the watch may keep this many bytes of changes without a wait.
 func (m *Memory) coversChanges(bytes int) bool {
-	return m == nil || bytes <= m.changes || m.offsets+m.page+m.gate+bytes <= freeMemory
+	return m == nil || bytes <= m.changes || m.offsets+m.page+bytes <= freeMemory
 }
 
 // holdChanges reserves memory for this many bytes of changes, with slack so that the next batch probably fits too.
 // It is needed only if coversChanges returns false, so m is never nil.
 func (m *Memory) holdChanges(bytes int) bool {
 	m.changes = bytes + min(bytes, maxMessageBytes)
-	return m.update()
-}
-
-// holdGate reserves memory for a gate of this size. The reservation only grows, and in steps, because the size changes
-// with every message.
-func (m *Memory) holdGate(bytes int) bool {
-	if m == nil || bytes <= m.gate {
-		return true
-	}
-	m.gate = bytes + bytes/4
 	return m.update()
 }
 
@@ -66,7 +56,7 @@ func (m *Memory) releaseData() {
 
 // update reserves the current total, and reports whether it succeeded.
 func (m *Memory) update() bool {
-	total := m.offsets + m.page + m.changes + m.gate
+	total := m.offsets + m.page + m.changes
 	if total <= freeMemory {
 		total = 0
 	}
