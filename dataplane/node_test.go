@@ -123,7 +123,6 @@ func TestHasSuccessor(t *testing.T) {
 	})
 }
 
-// The files of an application that embeds a node are private too.
 func TestExistingDirectoryIsClosedToOtherUsers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
