@@ -1,4 +1,5 @@
-# Each job only calls a make target, so you can reproduce a failure on your own machine.
+# Runs what a newcomer runs, without root. stages.yml runs make ci.
+# This workflow is untried: actionlint accepts it, but it has never run on GitHub.
 name: CI
 
 on:
@@ -21,13 +22,12 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [run, test, lint, lint-workflows, compatibility]
+        target: [run, test]
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # make compatibility compares with the latest release
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
       - run: make ${{ matrix.target }}
@@ -41,10 +41,10 @@ jobs:
       matrix:
         target: [run, test]
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
       - run: make ${{ matrix.target }}
@@ -54,14 +54,14 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
           cache: false
-      - uses: actions/setup-node@v5
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
       - run: make docs
