@@ -4,8 +4,9 @@
 #   scripts/check/check.sh test         quick; needs Go, git and make
 #   scripts/check/check.sh ci           before a change lands; skips what this machine cannot run, unless CI is set
 #   scripts/check/check.sh nightly      the tests of ci for longer, and more faults; skips nothing
-#   scripts/check/check.sh prerelease   many nodes and watchers, arm64, installation, Kubernetes, and other people's Redis software; skips nothing
+#   scripts/check/check.sh prerelease   the process tests with TLS, many nodes and watchers, arm64, installation, Kubernetes, and other people's Redis software; skips nothing
 #   scripts/check/check.sh list CHECK   the names of a check's stages
+#   scripts/check/check.sh rotation     today's ROTATION, which selects the variants of nightly
 #
 # scripts/check/stages.sh describes how stages run. FULL=1 makes test run all cases of the long tests, as ci does.
 # PAUSES=1 pauses the Go tests at random moments: see scripts/check/test.sh.
@@ -302,6 +303,8 @@ upgrade_previous() {
 
 prerelease() {
   stage upgrade-previous upgrade_previous
+  # The standard installation uses TLS, but a release's nightly run has only the plain variant.
+  stage process-certificates process_variant certificates
   stage many-nodes scripts/check/test.sh process -v -run "$many_nodes"
   stage crowd make crowd
   stage arm64 make arm64-test
@@ -364,7 +367,10 @@ case "${1:-}" in
     [[ "${2:-}" =~ ^(ci|nightly|prerelease)$ ]] || fail "usage: $0 list ci|nightly|prerelease"
     list_stages "$2"
     ;;
+  rotation)
+    echo "$ROTATION"
+    ;;
   *)
-    fail "usage: $0 test|ci|nightly|prerelease|list CHECK"
+    fail "usage: $0 test|ci|nightly|prerelease|list CHECK|rotation"
     ;;
 esac

@@ -119,6 +119,15 @@ func TestReleaseContinuesWhereItStopped(t *testing.T) {
 	}
 }
 
+// A release runs every stage of make prerelease, but only one rotation of make nightly.
+func TestReleaseRunsProcessTestsWithTLS(t *testing.T) {
+	t.Parallel()
+	stages, err := exec.CommandContext(t.Context(), "../check/check.sh", "list", "prerelease").Output()
+	if err != nil || !strings.Contains(string(stages), "process-certificates\n") {
+		t.Errorf("got %v and the stages\n%s\nwant process-certificates", err, stages)
+	}
+}
+
 func TestVersionNeedsNoTag(t *testing.T) {
 	t.Parallel()
 	run := newReleaseRepository(t)

@@ -98,7 +98,8 @@ commit=$(passed_on nightly)
 if has_same_product "$commit"; then
   echo "make nightly has passed on $commit"
 else
-  # The first rotation includes all slow process tests, and the tighter memory limit.
+  # The first rotation includes all slow process tests, and the tighter memory limit. The stage process-certificates
+  # of make prerelease has run the process tests with TLS.
   ROTATION=0 scripts/check/check.sh nightly || fail "make nightly failed, and must pass in one piece. $resume"
   record nightly
 fi
