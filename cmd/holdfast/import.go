@@ -18,7 +18,7 @@ import (
 type importCommand struct {
 	serverFlags
 	redisSourceFlags
-	File string `arg:"" optional:"" help:"Output of one or more runs of holdfast export. Omit it or use - to read standard input."`
+	File string `arg:"" optional:"" help:"Output of one or more runs of holdfast export. End a file of your own with the line {\"end\":true}. Omit it or use - to read standard input."`
 }
 
 // Run imports keys from an export file or from Redis.
@@ -44,11 +44,11 @@ func (c *importCommand) importFile(ctx context.Context, t *terminal, kv *client.
 	defer in.Close()
 
 	progress := newImportProgress(t, "import", sizeOf(in))
-	complete, err := importLines(ctx, in, importer.New(kv), clock, progress)
+	ending, err := importLines(ctx, in, importer.New(kv), clock, progress)
 	progress.close()
 
-	trailer := exportTrailer{End: complete}
-	if !complete {
+	trailer := exportTrailer{End: ending == endMarker}
+	if !trailer.End {
 		trailer.Error = incompleteExport
 	}
 	if c.JSON {
@@ -71,9 +71,12 @@ func (c *importCommand) importFile(ctx context.Context, t *terminal, kv *client.
 	case progress.failed > 0:
 		return exitErrorf(exitNotApplied, "%s failed; import this command's output to retry; first error: %w",
 			plural(progress.failed, "line", "lines"), progress.firstErr)
-	case !complete:
-		return fmt.Errorf("the file is incomplete: an export in it has failed, or its last line is not %s; "+
-			"the keys it contains were imported", exportEnd)
+	case ending == failedExport:
+		return errors.New("the file is incomplete: an export in it has failed, so repeat that export; " +
+			"the keys that the file contains were imported")
+	case ending == noEndMarker:
+		return fmt.Errorf("the file is incomplete: it looks like a truncated export, although its keys were imported. "+
+			"If you wrote the file yourself, append this line to it: %s", exportEnd)
 	}
 	return nil
 }
@@ -98,22 +101,30 @@ func sizeOf(in io.Reader) int64 {
 	return 0
 }
 
+// inputEnding says whether the input of an import was complete.
+type inputEnding int
+
+const (
+	noEndMarker  inputEnding = iota // the last line is not exportEnd
+	endMarker                       // the input is complete
+	failedExport                    // one of the concatenated exports ends with an error, whatever follows it
+)
+
 // importLines imports every line. It reads past trailers, because the input may consist of several concatenated
-// exports. complete reports whether the very last line was an end marker, and none of the exports has failed.
+// exports.
 func importLines(
 	ctx context.Context, in io.Reader, to *importer.Importer, clock clusterClock, progress *importProgress,
-) (complete bool, _ error) {
+) (ending inputEnding, _ error) {
 	defer to.Wait(ctx) // the counts are final only after the last batch
 
-	hasFailedExport := false
 	reader := bufio.NewReader(textfile.NewReader(in))
 	for number := 1; ; number++ {
 		line, err := readInterruptibly(ctx, func() (string, error) { return readLine(reader) })
 		if ctx.Err() != nil {
-			return false, ctx.Err()
+			return noEndMarker, ctx.Err()
 		}
 		if errors.Is(err, bufio.ErrTooLong) {
-			return false, usageErrorf("line %d is too long: want at most %v, with one key on each line; "+
+			return noEndMarker, usageErrorf("line %d is too long: want at most %v, with one key on each line; "+
 				"the import has stopped there", number, byteSize(maxExportLineBytes))
 		}
 
@@ -122,16 +133,20 @@ func importLines(
 		// A final line without a newline arrives together with the error.
 		if line = strings.TrimSpace(line); line != "" {
 			trailer := importLine(ctx, number, line, to, clock, progress)
-			if trailer != nil && !trailer.End {
-				hasFailedExport = true
+			switch {
+			case ending == failedExport, trailer != nil && !trailer.End:
+				ending = failedExport
+			case trailer != nil:
+				ending = endMarker
+			default:
+				ending = noEndMarker
 			}
-			complete = trailer != nil && !hasFailedExport
 		}
 		if errors.Is(err, io.EOF) {
-			return complete, nil
+			return ending, nil
 		}
 		if err != nil {
-			return false, fmt.Errorf("read the export: %w", err)
+			return noEndMarker, fmt.Errorf("read the export: %w", err)
 		}
 	}
 }

@@ -323,6 +323,26 @@ func TestImportReadsAllOfItsInput(t *testing.T) {
 	}
 }
 
+// Only a file without its last line gets the advice to append one, which would not complete a failed export.
+func TestImportSaysWhyInputIsIncomplete(t *testing.T) {
+	t.Parallel()
+	const a = `{"key":"a","value":""}` + "\n"
+	for input, want := range map[string]string{
+		a:                           "append this line to it: " + exportEnd + "\n",
+		a + exportFailed + "\n" + a: "repeat that export; the keys that the file contains were imported\n",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			server := memnet.NewHTTPServer(&batchNode{written: map[string]int{}})
+			defer server.Close()
+
+			code, _, errOut := execute(t, input, "import", "--server", server.URL)
+			if code != exitFailure || !strings.HasSuffix(errOut, want) {
+				t.Errorf("%q: got exit code %d and %q, want a failure that ends with %q", input, code, errOut, want)
+			}
+		})
+	}
+}
+
 // The last line of a key wins, although the batch with an earlier one is slow.
 func TestImportKeepsOrderOfOneKey(t *testing.T) {
 	t.Parallel()
