@@ -7,11 +7,14 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/user"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/logging"
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
@@ -72,6 +75,37 @@ func (u bucketURL) notInitializedError() error {
 	return fmt.Errorf("no backup was made: %s has no initialized repository. %s "+
 		"To begin a new repository there, %s: holdfast backup init %s",
 		safeText(u.absolute()), u.placeQuestion(), steps, shellword.Quote(u.absolute()))
+}
+
+// checkOwner returns an error if the URL is a directory that another user has initialized. New files are private, so
+// that user, who is usually the user of the nodes, could then neither read nor delete old backups.
+func (u bucketURL) checkOwner() error {
+	if !u.isDirectory() {
+		return nil
+	}
+	marker := filepath.Join(u.text, filepath.FromSlash(backup.MarkerPath))
+	info, err := os.Stat(marker)
+	if err != nil || datadir.UserOf(info) == os.Geteuid() {
+		return nil //nolint:nilerr // a new repository has no owner, and the first write reports any other error
+	}
+	owner := datadir.UserOf(info)
+
+	// A file server may map all users to one, which only a new file reveals.
+	probe, err := os.CreateTemp(filepath.Dir(marker), "*"+backup.PartialSuffix)
+	if err != nil {
+		return datadir.Explain(err)
+	}
+	info, err = probe.Stat()
+	if err := errors.Join(err, probe.Close(), os.Remove(probe.Name())); err != nil || datadir.UserOf(info) == owner {
+		return err
+	}
+
+	name := strconv.Itoa(owner)
+	if known, err := user.LookupId(name); err == nil {
+		name = known.Username
+	}
+	return usageErrorf("%s belongs to the user %s, who could not read the files of this command, so scheduled "+
+		"backups there would fail. Run the command as %[2]s, or choose another directory", safeText(u.absolute()), name)
 }
 
 // openRepository returns the repository at a URL, without encryption keys.
@@ -179,6 +213,9 @@ func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, cluster *adm
 		return c.URL.notInitializedError()
 	case !exists && !c.JSON:
 		fmt.Fprintf(t.err, "This is the first backup in %s. %s\n", safeText(c.URL.absolute()), c.URL.placeQuestion())
+	}
+	if err := c.URL.checkOwner(); err != nil {
+		return fmt.Errorf("no backup was made: %w", err)
 	}
 
 	source, err := newRemoteSource(ctx, cluster)

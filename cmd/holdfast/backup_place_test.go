@@ -2,8 +2,10 @@ package main
 
 import (
 	"bytes"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -69,4 +71,43 @@ func TestBackupRequiresAKnownPlace(t *testing.T) {
 		t.Fatal(err)
 	}
 	run(1, "no initialized repository", "create", "unmarked", server)
+}
+
+// Root's files would be unreadable for the nodes, whose schedule then cannot delete old backups.
+func TestBackupRefusesRepositoryOfAnotherUser(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	server := "--server=" + startCluster(t, devcluster.Config{NewRegistry: newRegistry}).Nodes[0].HTTP
+	dir := t.TempDir()
+	if code, _, errOut := execute(t, "", "backup", "init", dir); code != exitOK {
+		t.Fatalf("backup init: %s", errOut)
+	}
+	files := func() (paths []string) {
+		err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+			paths = append(paths, path)
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return paths
+	}
+	const nodeUser = 54321
+	before := files()
+	for _, path := range before {
+		if err := os.Chown(path, nodeUser, nodeUser); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	for _, args := range [][]string{{"backup", "create", dir, server}, {"backup", "init", dir}} {
+		code, _, errOut := execute(t, "", args...)
+		if code != exitUsage || !strings.Contains(errOut, "Run the command as 54321") {
+			t.Errorf("%q: got exit code %d and %q, want a refusal that names the owner", args, code, errOut)
+		}
+	}
+	if after := files(); !slices.Equal(after, before) {
+		t.Errorf("got the files %q, want %q", after, before)
+	}
 }

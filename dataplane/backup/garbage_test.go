@@ -77,7 +77,7 @@ func TestBackupsThatAreCopiedInSurviveDeletions(t *testing.T) {
 				t.Fatal(err, errOpen)
 			}
 
-			paths = append(paths, markerPath, manifestPath(name))
+			paths = append(paths, MarkerPath, manifestPath(name))
 			for _, o := range newest.Objects {
 				paths = append(paths, o.path())
 			}
@@ -206,7 +206,7 @@ func TestScheduleLeavesWhatOthersHaveLeft(t *testing.T) {
 			c.sequences = [8]uint64(slices.Repeat([]uint64{i}, 8))
 			name, _ = nextScheduled(t, s)
 		}
-		if got := slices.DeleteFunc(b.paths(), func(p string) bool { return p == markerPath || strings.Contains(p, name) }); !slices.Equal(got, kept) {
+		if got := slices.DeleteFunc(b.paths(), func(p string) bool { return p == MarkerPath || strings.Contains(p, name) }); !slices.Equal(got, kept) {
 			t.Errorf("beside the newest backup, the schedule has left %v, want %v", got, kept)
 		}
 
@@ -222,7 +222,7 @@ func TestScheduleLeavesWhatOthersHaveLeft(t *testing.T) {
 			t.Errorf("the deletion has kept %d bytes, want 1", d.KeptBytes)
 		}
 
-		b.Delete(t.Context(), markerPath)
+		b.Delete(t.Context(), MarkerPath)
 		if _, err := r.DeleteWithOrphans(t.Context(), name); err != nil || !slices.Equal(b.paths(), foreign) {
 			t.Errorf("got %v and %v, want %v", err, b.paths(), foreign)
 		}

@@ -6,15 +6,15 @@ import (
 	"io/fs"
 )
 
-// markerPath is an empty file that distinguishes a repository from an empty mount point. Only Init stores it.
-const markerPath = backupsDir + ".repository"
+// MarkerPath is an empty file that distinguishes a repository from an empty mount point. Only Init stores it.
+const MarkerPath = backupsDir + ".repository"
 
 // ErrNotInitialized means that a URL lacks the file that Init stores.
 var ErrNotInitialized = errors.New("the URL has no initialized repository. " +
 	"Is its file system mounted? Only if the URL is new, run holdfast backup init URL")
 
 // Init marks the bucket as the intended place of backups. It changes no backup.
-func (r Repository) Init(ctx context.Context) error { return r.Bucket.Put(ctx, markerPath, nil) }
+func (r Repository) Init(ctx context.Context) error { return r.Bucket.Put(ctx, MarkerPath, nil) }
 
 // CheckInitialized returns ErrNotInitialized unless Init has marked the bucket. It writes nothing.
 func (r Repository) CheckInitialized(ctx context.Context) error {
@@ -22,7 +22,7 @@ func (r Repository) CheckInitialized(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, exists := files[markerPath]; !exists {
+	if _, exists := files[MarkerPath]; !exists {
 		return ErrNotInitialized
 	}
 	return nil
@@ -30,7 +30,7 @@ func (r Repository) CheckInitialized(ctx context.Context) error {
 
 // checkMounted is like CheckInitialized for a directory. With S3, it sends no request and always succeeds.
 func (r Repository) checkMounted(ctx context.Context) error {
-	_, err := r.Bucket.Get(ctx, markerPath, 0 /* offset */, 0 /* size */)
+	_, err := r.Bucket.Get(ctx, MarkerPath, 0 /* offset */, 0 /* size */)
 	if errors.Is(err, fs.ErrNotExist) {
 		return ErrNotInitialized
 	}
@@ -51,6 +51,6 @@ func (r Repository) checkWritable(ctx context.Context) error {
 // because nobody watches them, and an earlier release may have stored a backup below an empty mount point.
 func (r Repository) Exists(ctx context.Context) (bool, error) {
 	files, err := r.Bucket.List(ctx, backupsDir)
-	_, isMarked := files[markerPath]
+	_, isMarked := files[MarkerPath]
 	return isMarked || len(backupNames(files)) > 0, err
 }

@@ -235,7 +235,7 @@ func (r *Recorder) findStart(ctx context.Context, repository Repository, m *part
 		return nil, err
 	}
 
-	if _, isMounted := files[markerPath]; !isMounted { // the chain may only have seemed to be missing
+	if _, isMounted := files[MarkerPath]; !isMounted { // the chain may only have seemed to be missing
 		return nil, ErrNotInitialized
 	}
 

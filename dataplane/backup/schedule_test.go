@@ -395,7 +395,7 @@ func TestScheduleNeedsItsMount(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, _ Repository, b *memoryBucket, c *fakeCluster) {
 		s := newScheduler(b, &fakeNode{fakeCluster: c})
-		c.during = func() error { return b.Delete(t.Context(), markerPath) }
+		c.during = func() error { return b.Delete(t.Context(), MarkerPath) }
 		made, err := s.makeAndPrune(t.Context(), job{BackupSchedule: hourly(1), name: "a"})
 		if !errors.Is(err, ErrNotInitialized) || made.Name != "" {
 			t.Errorf("unmounted during the backup: got %+v, %v", made, err)

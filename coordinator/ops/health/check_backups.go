@@ -46,7 +46,7 @@ func checkSchedule(v *view) findings {
 		f.Code = backupFailedCode
 		f.Title = "The scheduled backup fails."
 		f.Detail += sentence(fmt.Sprintf(" Node %s reports: %s", attempt.FailedNode, attempt.Failure))
-		f.ToDo = fmt.Sprintf("Check that the nodes can write to %s, and that there is free space.", b.Schedule.URL)
+		f.ToDo = accessAdvice(b.Schedule.URL)
 		f.Wait = "The nodes retry in turn."
 	}
 
@@ -59,6 +59,12 @@ func checkSchedule(v *view) findings {
 		return findings{f}
 	}
 	return nil
+}
+
+// accessAdvice says what to check after a node has failed to use a backup URL.
+func accessAdvice(url string) string {
+	return fmt.Sprintf("Check that the nodes can read, write and delete all files in %s, "+
+		"and that there is free space.", url)
 }
 
 // checkChangeFiles finds a continuous backup that fails, or cannot keep up.
@@ -88,8 +94,7 @@ func checkChangeFiles(v *view) findings {
 	}
 	if attempt.Failure != "" {
 		f.Detail += sentence(fmt.Sprintf(" Node %s reports: %s", attempt.FailedNode, attempt.Failure))
-		f.ToDo = fmt.Sprintf("Check that the nodes can write to %s, and that there is free space.",
-			v.Map.Settings.Backup.URL)
+		f.ToDo = accessAdvice(v.Map.Settings.Backup.URL)
 		f.Wait = "The nodes retry in turn, and the backup resumes by itself."
 	}
 	return findings{f}

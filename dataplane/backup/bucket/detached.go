@@ -5,6 +5,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 )
 
@@ -23,11 +24,13 @@ func detach(b backup.Bucket, url string, timeout time.Duration) detached {
 	return detached{bucket: b, url: url, timeout: timeout, calls: make(chan struct{}, maxCalls)}
 }
 
-// await returns the result of a call, unless ctx is done or the timeout passes.
+// await returns the result of a call, unless ctx is done or the timeout passes. If access is denied, the error names
+// the owner of the file, because a command that another user has run is the usual cause.
 func await[T any](ctx context.Context, d detached, name string, call func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
-	return backup.AwaitFile(ctx, d.calls, name+" in "+d.url, call)
+	result, err := backup.AwaitFile(ctx, d.calls, name+" in "+d.url, call)
+	return result, datadir.Explain(err)
 }
 
 // Put implements backup.Bucket.
