@@ -60,7 +60,7 @@ func TestRequestLogShowsKeysAndRoutes(t *testing.T) {
 			for i := 0; ; i++ {
 				key = fmt.Sprint("a \"key\"\n", i)
 				if id := partition.OfString(key, virtualPartitions); c.group.Leader().Map().Partitions[id].Primary == node {
-					return key, fmt.Sprintf("key=%q partition=%s", key, id)
+					return key, fmt.Sprintf(`key=%q partition=%s replicas="[n1 n2 n3]"`, key, id)
 				}
 			}
 		}
@@ -86,7 +86,7 @@ func TestRequestLogShowsKeysAndRoutes(t *testing.T) {
 		_, _ = user.Get(ctx, far)
 		want("http op=get FAR route=local outcome=ok")
 		_, _ = user.Get(ctx, "\xff")
-		want(fmt.Sprintf(`http op=get key_base64="/w==" partition=%s route=local outcome=key-not-found`,
+		want(fmt.Sprintf(`http op=get key_base64="/w==" partition=%s replicas="[n1 n2 n3]" route=local outcome=key-not-found`,
 			partition.OfString("\xff", virtualPartitions)))
 
 		_, _ = user.Batch(ctx, []client.Op{client.GetOp(near), client.PutOp(far, secret, client.IfAbsent())})

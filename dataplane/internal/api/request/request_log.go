@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"log/slog"
+	"slices"
 	"sync"
 	"unicode/utf8"
 
@@ -12,7 +13,8 @@ import (
 )
 
 // The request log has a line for each request of a client, or for each key of a request with several. It shows who has
-// used a key, and which node has served it. A line never contains values, credentials or the texts of errors.
+// used a key, which node has served it, and which replicas are in sync. A line never contains values, credentials or
+// the texts of errors.
 
 // LevelTrace is the level of the request log. It is below debug, because keys may be secrets such as session IDs.
 const LevelTrace = slog.LevelDebug - 4
@@ -57,6 +59,9 @@ func (s *Service) LogRequest(from Origin, line *LogLine) {
 		attributes = append(attributes, keyAttribute("key", line.Key))
 		if c := s.configurationOf(line.Key); c != nil {
 			add("partition", c.ID.String())
+			replicas := partition.NodeIDs(c.Replicas)
+			slices.Sort(replicas)
+			attributes = append(attributes, slog.Any("replicas", replicas))
 		}
 	}
 
