@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -221,6 +223,10 @@ func TestDocumentedCommandsWork(t *testing.T) {
 				t.Fatal("no command found")
 			}
 
+			if name == "docs/tutorial.md" { // its reader has just tried the README
+				occupyUntilSecondRequest(t, "127.0.0.1:7070")
+			}
+
 			s := startShell(t, root)
 			for _, c := range commands {
 				err := c.verify(s.run(c))
@@ -235,6 +241,22 @@ func TestDocumentedCommandsWork(t *testing.T) {
 			}
 		})
 	}
+}
+
+// occupyUntilSecondRequest stands in for a cluster that its user stops only after being told to.
+func occupyUntilSecondRequest(t *testing.T, addr string) {
+	t.Helper()
+	listener, err := net.Listen("tcp", addr)
+	must(t, err)
+
+	var requests atomic.Int32
+	server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		if requests.Add(1) == 2 {
+			_ = listener.Close()
+		}
+	})}
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(func() { _ = server.Close() })
 }
 
 // waitForFreePort waits until the processes of an earlier document have exited.
