@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -87,7 +88,13 @@ func (c *crowdCommand) Run(ctx context.Context) error {
 		if errs != nil || !c.Publish {
 			return errs
 		}
-		return results.Publish(results.Page, "make crowd", summary.String())
+
+		out, err := exec.CommandContext(ctx, c.Binary, "--version").Output()
+		if err != nil {
+			return err
+		}
+		version, _, _ := strings.Cut(string(out), ",")
+		return results.Publish(results.Page, "make crowd", fmt.Sprintf("%s\nMeasured with %s.\n", summary, version))
 	})
 }
 

@@ -116,15 +116,27 @@ func (r *Report) peakMemory(s *System) (peak int64) {
 	return peak
 }
 
-// summary returns the rates with which the README and the benchmarks page begin.
-func (r *Report) summary() string {
+// headlines returns the rates that the README shows. They include those in which Holdfast loses to each store.
+func (r *Report) headlines() []comparison {
+	var shown []comparison
+	for _, name := range []string{"put", "get", "txn", "set", "redis-get"} {
+		isNamed := func(c comparison) bool { return c.title == workloads[name].Title }
+		if i := slices.IndexFunc(r.rates, isNamed); i >= 0 {
+			shown = append(shown, r.rates[i])
+		}
+	}
+	return shown
+}
+
+// summary returns a table of rates, and the machine and the versions that produced them.
+func (r *Report) summary(rates []comparison) string {
 	rows := results.Table{{"", "Holdfast", "etcd", "Valkey"}}
-	for _, c := range r.rates {
+	for _, c := range rates {
 		row := []string{c.title, c.build.rateText(), "", ""}
 		row[slices.Index(rows[0], c.base.System.Name)] = c.base.rateText()
 		rows = append(rows, row)
 	}
-	return fmt.Sprintf("%s\n%s\n", rows, r.Machine)
+	return fmt.Sprintf("%s\n%s\n%s\n", rows, r.Machine, r.Versions)
 }
 
 // details returns the latency, the CPU time and the memory of each store.
@@ -170,8 +182,8 @@ type section struct{ name, text string }
 // sections returns the tables of the parts that were measured.
 func (r *Report) sections() (all []section) {
 	if r.rates != nil {
-		first := fmt.Sprintf("%s%s\n%s\n![The same rates as bars, with the ratios between the stores](%s)\n",
-			r.summary(), r.Versions, Warnings(trialsOf(r.rates)), plotName)
+		first := fmt.Sprintf("%s%s\n![The same rates as bars, with the ratios between the stores](%s)\n",
+			r.summary(r.rates), Warnings(trialsOf(r.rates)), plotName)
 		all = []section{
 			{"make bench", first},
 			{"make bench, details", r.details()},
@@ -184,7 +196,8 @@ func (r *Report) sections() (all []section) {
 		for _, c := range r.costs {
 			rows = append(rows, []string{c.title, c.build.over(c.base, sample.cpuEach).String(), c.control.over(c.base, sample.cpuEach).String()})
 		}
-		all = append(all, section{"make bench, costs", rows.String() + Warnings(trialsOf(r.costs))})
+		text := fmt.Sprintf("%s\n%s\n%s", rows, r.Versions, Warnings(trialsOf(r.costs)))
+		all = append(all, section{"make bench, costs", text})
 	}
 	return all
 }
@@ -219,7 +232,7 @@ func (r *Report) Publish(root string) error {
 	if r.rates == nil {
 		return nil
 	}
-	if err := results.Publish(filepath.Join(root, "README.md"), "make bench", r.summary()); err != nil {
+	if err := results.Publish(filepath.Join(root, "README.md"), "make bench", r.summary(r.headlines())); err != nil {
 		return err
 	}
 	return os.WriteFile(filepath.Join(root, "docs/reference", plotName), []byte(r.plot()), 0o644)

@@ -162,15 +162,19 @@ func TestPublishReplacesOnlyTheResults(t *testing.T) {
 		return &Trial{System: &System{Name: name}, Workload: workloads["txn"], memory: 1, rounds: []sample{{operations, 1, 1}, {operations, 1, 1}}}
 	}
 	c := comparison{build: trial("Holdfast", 300), base: trial("etcd", 100), old: trial("<old>", 200), control: trial("control", 330)}
+	c.title = workloads["txn"].Title
 	c.build.isDisturbed = true
 	c.build.System.cluster = &cluster.Cluster{}
+
+	detail := comparison{title: "not a headline", build: trial("Holdfast", 7), base: trial("etcd", 8), control: trial("control", 7)}
 
 	root := t.TempDir()
 	os.MkdirAll(filepath.Join(root, "docs/reference"), 0o755)
 	pages := map[string][]string{
-		"README.md": {"## Speed", "| 300/s | 100/s | |", "Two cores."},
+		"README.md": {"## Speed", "| 300/s | 100/s | | Two cores. Version 1."},
 		"docs/reference/benchmarks.md": {
-			"# Benchmarks", "## More nodes", "| 300/s | 100/s | |", "Two cores.", "set changed; repeat", "caused no flush;",
+			"# Benchmarks", "## More nodes", "| 300/s | 100/s | |", "| 7/s | 8/s | | Two cores. Version 1.",
+			"set changed; repeat", "caused no flush;",
 			"| 0.91 ± 0.00 | 1.10 ± 0.00 | 1.50 ± 0.00 | 0.67 ± 0.00 |", "| option | 0.50 ± 0.00 | 0.30 ± 0.00 |",
 		},
 	}
@@ -179,7 +183,7 @@ func TestPublishReplacesOnlyTheResults(t *testing.T) {
 		os.WriteFile(filepath.Join(root, name), original, 0o644)
 	}
 
-	rates := &Report{rates: []comparison{c}, Old: "binary", Machine: "Two cores."}
+	rates := &Report{rates: []comparison{c, detail}, Old: "binary", Machine: "Two cores.", Versions: "Version 1."}
 	costs := &Report{costs: []comparison{{title: "option", build: c.old, base: c.base, control: c.control}}}
 	for _, r := range []*Report{rates, rates, costs} {
 		if err := r.Publish(root); err != nil {
