@@ -50,6 +50,9 @@ function pageWeight(url) {
   if (!url.includes('/docs/')) {
     return 0.25 // design documents and the changelog
   }
+  if (url.includes('/runbooks.html#') && !url.endsWith('#runbooks')) {
+    return 0.1 // the index repeats the heading of each runbook
+  }
   return /internals\/(?!architecture)|benchmarks|glossary|metrics|library|own-protocol|README/.test(url) ? 0.5 : 1
 }
 

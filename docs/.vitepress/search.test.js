@@ -9,12 +9,12 @@ import { miniSearch } from './search.js'
 
 const answers = {
   'how to restore a deleted key': 'backup.html#restore-a-prefix',
-  'I accidentally deleted data': 'runbooks.html#a-prefix-was-deleted-by-mistake',
+  'I accidentally deleted data': 'runbooks/backups.html#a-prefix-was-deleted-by-mistake',
   'what happens when a node fails': 'operations.html#when-a-node-fails',
   'create a token': 'operate/access.html',
   'how do I add a node?': 'operations.html#add-drain-and-remove-nodes',
   'how do I back up to S3': 'operate/backup.html',
-  'my disk is full': 'runbooks.html#writes-fail-with-507-the-disk-is-full',
+  'my disk is full': 'runbooks/partitions.html#writes-fail-with-507-the-disk-is-full',
   'how to enable SSL': 'security.html#security',
   'renew certificates': 'security.html#replace-certificates',
   'how much RAM do I need': 'capacity.html#memory',
@@ -30,9 +30,9 @@ const answers = {
   'revision': 'use/from-etcd.html',
   'deploy on k8s': 'operate/containers.html',
   'what is the maximum value size': 'reference/limits.html',
-  'why am I getting 503': 'runbooks.html#requests-fail-with-503',
-  'I keep getting 403': 'runbooks.html#requests-fail-with-401-or-403',
-  'a node crashed': 'runbooks.html#a-process-died',
+  'why am I getting 503': 'runbooks/requests.html#requests-fail-with-503',
+  'I keep getting 403': 'runbooks/credentials.html#requests-fail-with-401-or-403',
+  'a node crashed': 'runbooks/servers.html#a-process-died',
   'is data encrypted at rest': 'overview.html#is-data-encrypted',
   'split brain': 'overview.html#what-happens-in-a-network-partition',
 }

@@ -117,6 +117,32 @@ func TestNamedRunbooksExist(t *testing.T) {
 	}
 }
 
+// Released alerts and findings link to the anchors of runbooksPage, so it has the heading of each runbook, and a link.
+func TestRunbooksAreInTheirIndex(t *testing.T) {
+	t.Parallel()
+	documents := readDocuments(t)
+	index := documents[runbooksPage]
+	indexed := anchors(index)
+
+	count := 0
+	for path, page := range documents {
+		name, isArea := strings.CutPrefix(path, "docs/operate/runbooks/")
+		if !isArea {
+			continue
+		}
+		_, runbooks, _ := strings.Cut(page, "\n") // the first line is the page's title
+		for anchor := range anchors(runbooks) {
+			count++
+			if target := "runbooks/" + name + "#" + anchor; !indexed[anchor] || !strings.Contains(index, "]("+target+")") {
+				t.Errorf("%s needs a heading and a link for %s", runbooksPage, target)
+			}
+		}
+	}
+	if count == 0 {
+		t.Error("found no runbook")
+	}
+}
+
 func TestIndexListsEveryPage(t *testing.T) {
 	t.Parallel()
 	documents := readDocuments(t)

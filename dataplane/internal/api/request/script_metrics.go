@@ -11,7 +11,7 @@ import (
 // ScriptOutcome is how the run of a Redis script has ended.
 type ScriptOutcome uint8
 
-// These are the outcomes. docs/operate/runbooks.md describes them.
+// These are the outcomes. docs/operate/runbooks/requests.md describes them.
 const (
 	ScriptOK ScriptOutcome = iota
 	ScriptError
