@@ -15,6 +15,7 @@
 //		return append(old, '!'), nil
 //	})
 //	err = client.Delete(ctx, "greeting")
+//	for entry, err := range client.Scan(ctx, "prefix") { ... }
 //	err = client.Leave(ctx) // before the process exits
 //
 // Most servers need nothing else; docs/use/library.md shows a complete one. The rest of the package lets you:

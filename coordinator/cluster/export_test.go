@@ -10,3 +10,6 @@ func Propose(c *Client, change partition.Change) { c.maps.Propose(mapclient.Prop
 
 // KVProtocol is the handshake of the connections between servers.
 const KVProtocol = kvProtocol
+
+// IsCompact reports whether a message between servers has the encoding of cluster version 6.
+func IsCompact(message []byte) bool { return encodingOf(message) == compact }

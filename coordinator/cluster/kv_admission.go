@@ -27,11 +27,6 @@ const (
 // errOverloaded means that a request had no effect, because it has waited at the primary for maxQueueTime.
 var errOverloaded = errors.New("the replicas are overloaded: earlier requests are still waiting")
 
-// withQueueDeadline limits the waits of a request at its primary. The context's cause is then errOverloaded.
-func withQueueDeadline(ctx context.Context, queuedAt time.Time) (context.Context, context.CancelFunc) {
-	return context.WithDeadlineCause(ctx, queuedAt.Add(maxQueueTime), errOverloaded)
-}
-
 // admission keeps a primary from sending a server more writes than its Storage can take.
 //
 // Every partition may have a write in flight. If a Storage commits them one by one, the last of 256 waits for
@@ -99,6 +94,14 @@ func resultOfWrite(isUnchanged bool, err error, hasTimedOut bool) writeResult {
 	}
 }
 
+// costOf returns the cost of a write with these changes.
+func costOf(changes ...Change) (cost int) {
+	for i := range changes {
+		cost += 1 + len(changes[i].Value)/bytesPerCost
+	}
+	return cost
+}
+
 // ticket is the place of one write in the windows of some servers.
 type ticket struct {
 	servers  []NodeID // those whose window the write waits for, or still occupies
@@ -108,17 +111,17 @@ type ticket struct {
 	admitted chan struct{}
 }
 
-// admit waits until this server and the given ones have room for a change. The caller must release the ticket.
+// admit waits until this server and the given ones have room for a write. The caller must release the ticket.
 //
 // Writes are admitted in the order in which they reached the primary, at queuedAt. In the order of these calls, a write
 // that has waited for the turn of its partition would pass through the whole queue once more for each write before it,
 // and be rejected although the average wait is a third of maxQueueTime.
 func (a *admission) admit(
-	ctx context.Context, m *Map, servers []NodeID, change *Change, queuedAt time.Time,
+	ctx context.Context, m *Map, servers []NodeID, cost int, queuedAt time.Time,
 ) (*ticket, error) {
 	t := &ticket{
 		servers:  servers,
-		cost:     1 + len(change.Value)/bytesPerCost,
+		cost:     cost,
 		minLimit: max(2, initialWrites/len(m.Nodes)),
 		queuedAt: queuedAt,
 		admitted: make(chan struct{}),
@@ -159,6 +162,27 @@ func (a *admission) tryAdmit(t *ticket, now time.Time) bool {
 		a.windows[server].occupy(t)
 	}
 	close(t.admitted)
+	return true
+}
+
+// extend adds the cost of another change to an admitted write, if all servers have room for it now. A round therefore
+// grows only as far as the servers keep up, even if their Storage takes as long for each change as for a call.
+func (a *admission) extend(t *ticket, cost int) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	now := time.Now()
+	own := a.window(a.self, now).cost
+	own.inFlight += t.cost // the write takes its place at this server later
+	isFull := func(server NodeID) bool { return a.window(server, now).cost.isFull(t.minLimit) }
+	if own.isFull(t.minLimit) || slices.ContainsFunc(t.servers, isFull) {
+		return false
+	}
+
+	t.cost += cost
+	for _, server := range t.servers {
+		a.windows[server].cost.inFlight += cost
+	}
 	return true
 }
 

@@ -36,8 +36,11 @@ func putNewKey(ctx context.Context, s *kvServer, caller, i int) error {
 	return s.Put(ctx, fmt.Sprint(caller, "/", i), []byte("value"))
 }
 
+// putHotKey writes values that are too large to share a round.
 func putHotKey(ctx context.Context, s *kvServer, caller, i int) error {
-	return s.Put(ctx, "hot", fmt.Append(nil, caller, i))
+	value := make([]byte, cluster.MaxValueBytes)
+	copy(value, fmt.Sprint(caller, i))
+	return s.Put(ctx, "hot", value)
 }
 
 func putSomeLargeValues(ctx context.Context, s *kvServer, caller, i int) error {

@@ -112,6 +112,10 @@ func (c *Client) acceptForwarded(ctx context.Context, key, forwarded string) (Ro
 // waitUntilPrimary returns a local route once this process is the key's primary. It fails if the process is not the
 // primary in the sender's epoch, or if the map with that epoch does not arrive in time.
 func (c *Client) waitUntilPrimary(ctx context.Context, key string, epoch uint64) (Route, error) {
+	if p, err := c.GetPartition(key); err == nil && c.IsPrimary(p) { // the usual case needs no timer
+		return Route{Partition: p, Node: p.primary, Local: true}, nil
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, routeTimeout)
 	defer cancel()
 

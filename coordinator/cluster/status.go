@@ -106,7 +106,11 @@ func (c *Client) healthOf(m *partition.Map) Health {
 // The map of an ephemeral cluster forgets the replicas of a node that has exited. In such a cluster,
 // WaitReady waits until every partition has all its replicas again.
 func (c *Client) WaitReady(ctx context.Context) error {
-	if err := c.maps.WaitFor(ctx, c.isReady); err != nil {
+	err := c.maps.WaitFor(ctx, c.isReady)
+	if err == nil && c.kv != nil { // until then, a partition that is handed over to this server would pause
+		err = c.kv.outwaitInheritedPromises(ctx)
+	}
+	if err != nil {
 		return fmt.Errorf("wait until %s is in sync: %w", c.config.NodeID, err)
 	}
 	return nil

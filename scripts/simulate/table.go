@@ -43,7 +43,7 @@ func allRules() []rule {
 		listRules, secondaryListRules,
 		transactionWalkRules, coordinatorRules, slowNodeRules, clusterVersionRules, ownerRules, reportRules,
 		fenceRules, outageRules, lateRemovalRules, cloneRules, libraryWriteRules, storageRules, updateRules,
-		wholeWatchRules)
+		wholeWatchRules, libraryReadRules)
 }
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an

@@ -150,10 +150,11 @@ var reportRules = []rule{
 
 // storageRules has the rules by which the library replicates a Storage.
 var storageRules = []rule{
-	{"11 a write does not go to learners", byTest, []edit{{libraryDir + "kv.go", "range w.Targets()", "range k.c.GetReplicas(w.Partition)"}}},
-	{"11 a target that lacks a write stays in sync", byTest, []edit{{libraryDir + "kv.go", "w.MarkFailed(target)", ""}}},
-	{"11 a read does not replicate its value", byTest, []edit{{libraryDir + "kv.go",
-		"own.get(ctx, at, r.Change.Key); err != nil", "own.get(ctx, at, r.Change.Key); true"}}},
+	{"11 a write does not go to learners", byTest, []edit{{libraryDir + "kv_round.go",
+		"targets := w.Targets()", "targets := k.c.GetReplicas(w.Partition)"}}},
+	{"11 a target that lacks a write stays in sync", byTest, []edit{{libraryDir + "kv_round.go", "w.MarkFailed(target)", ""}}},
+	{"11 a read does not replicate its value", byTest, []edit{{libraryDir + "kv_round.go",
+		"next = current", "continue"}}},
 	{"11 a write of unknown outcome is retried", byTest, []edit{{libraryDir + "kv.go", "mayBeApplied := ", "mayBeApplied := false && "}}},
 	{"11 a server accepts messages for another process", byTest, []edit{{libraryDir + "kv.go", "(r.Receiver); err != nil", "(r.Receiver); false"}}},
 	{"11 a replica accepts an old epoch", byTest, []edit{{libraryDir + "kv_replica.go",
@@ -172,6 +173,13 @@ var storageRules = []rule{
 	}},
 	{"11 a copy keeps deleted keys", byTest, []edit{{libraryDir + "kv_replica.go", "changes[key] = Change{Key: key, Deleted: true}", ""}}},
 	{"11 an empty partition keeps old values", byTest, []edit{{libraryDir + "kv_replica.go", "r.lineage != at.Lineage &&", "false &&"}}},
+	{"11 a round includes a call that was withdrawn", byTest, []edit{{libraryDir + "kv_round.go",
+		"c.state = callWithdrawn\n\tq.waiting = slices.DeleteFunc(q.waiting, func(other *call) bool { return other == c })", ""}}},
+	{"11 a scan does not confirm the primary", byTest, []edit{{libraryDir + "kv_scan.go",
+		"k.serveInRound(ctx, r.Partition, r, time.Now())", "time.Now(), ctx.Err()"}}},
+	{"11 S8 a check compares with one replica", byTest, []edit{{libraryDir + "kv_read.go",
+		"reply.Page.Records)...)\n", "reply.Page.Records)...)\nbreak\n"}}},
+	{"11 S8 a copy raises no doubts", byTest, []edit{{libraryDir + "kv_replica.go", "r.doubts.reset() // the primary", "// the primary"}}},
 }
 
 // updateRules has the rules of the cluster library's Update.
@@ -180,10 +188,51 @@ var updateRules = []rule{
 		{libraryDir + "kv_update.go", "Kind: lockRequest,", "Kind: readRequest,"},
 		{libraryDir + "kv_update.go", "Kind: swapRequest, Change: next, Expected: &stored,", "Kind: writeRequest, Change: next,"},
 	}},
-	{"11 an update trusts its lock, and has no condition", violation.WrongResult, []edit{{libraryDir + "kv.go",
-		"hasConflict = !stored", "hasConflict = false && !stored"}}},
+	{"11 an update trusts its lock, and has no condition", violation.WrongResult, []edit{{libraryDir + "kv_round.go",
+		"r.Expected != nil && !current", "false && !current"}}},
 	{"11 an update of unknown outcome calls its function again", violation.WrongResult, []edit{{libraryDir + "kv_update.go",
 		"return errors.Is(err, errConflict), err", "return err != nil, err"}}},
+}
+
+// libraryReadRules has the rules by which a server with a Storage reads alone.
+var libraryReadRules = []rule{
+	{"11 S1 a reader needs no promise", violation.WrongResult, []edit{{libraryDir + "kv_lease.go", "return holdsAll", "return true"}}},
+	{"11 S1 a secondary needs only the primary's promise", violation.WrongResult, []edit{{libraryDir + "kv_lease.go",
+		"if other.Node == k.c.NodeID() {",
+		"if other.Node == k.c.NodeID() || !k.c.isSelf(p.primary) && other.Node != p.Configuration.Primary {"}}},
+	{"11 S1 an old epoch is promised", violation.WrongResult, []edit{{libraryDir + "kv_lease.go",
+		" || !isShared || p.Epoch != wanted", " || !isShared && false"}}},
+	{"11 S1 a lease covers any epoch", violation.WrongResult, []edit{{libraryDir + "kv_lease.go", " && l.epochs[p.Number] == p.Epoch", ""}}},
+	{"11 S2 a lease never ends", violation.WrongResult, []edit{{libraryDir + "kv_lease.go", " && now < l.end", ""}}},
+	{"11 S2 a lease counts from the reply", violation.WrongResult, []edit{{libraryDir + "kv_lease.go",
+		"sentAt + readLeaseTime", "c.config.Clock() + readLeaseTime"}}},
+	{"11 S2 a promise is no longer than a lease", violation.WrongResult, []edit{{libraryDir + "kv_lease.go",
+		"end := now + promiseTime", "end := now + readLeaseTime"}}},
+	{"11 S3 nobody waits for promises", violation.WrongResult, []edit{{libraryDir + "kv_lease.go",
+		"for Epoch(r.outwaited.Load()) < epoch {", "for false {"}}},
+	{"11 S3 a primary waits for promises only before it acknowledges", violation.WrongResult, []edit{{libraryDir + "kv_replica.go",
+		"return r.outwaitPromises(ctx, at.Epoch)", "return nil"}}},
+	{"11 S4 an acknowledgement does not wait for a removed replica", violation.WrongResult, []edit{{libraryDir + "kv_read.go",
+		"r.outwaitPromises(ctx, p.Epoch)", "r.outwaitPromises(ctx, 0*p.Epoch)"}}},
+	{"11 S5 a restart forgets the promises", violation.WrongResult, []edit{{libraryDir + "kv_lease.go", "if !config.startsEmpty {", "if false {"}}},
+	{"11 S6 a promotion does not wait for promises", violation.WrongResult, []edit{{libraryDir + "leadership.go",
+		"l.mu.promotesFrom > 0 &&", "false &&"}}},
+	{"11 S6 a primary promises after a promotion", violation.WrongResult, []edit{{libraryDir + "kv_lease.go",
+		"lr.copyReady || lr.maybeInSync", "(lr.copyReady || lr.maybeInSync) && !(lr.maybeInSync && until > 0)"}}},
+	{"11 S6 a primary reads alone after a promotion", violation.WrongResult, []edit{{libraryDir + "kv_read.go",
+		"if k.c.isSelf(p.primary) &&", "if false &&"}}},
+	{"11 S7 a secondary reads a key in doubt", violation.WrongResult, []edit{{libraryDir + "kv_read.go",
+		"if state != keySettled {", "if state == keyUnchecked || state != keySettled && k.c.isSelf(p.primary) {"}}},
+	{"11 S7 a primary reads a key in doubt", violation.WrongResult, []edit{{libraryDir + "kv_read.go",
+		"if state != keySettled {", "if state == keyUnchecked || state != keySettled && !k.c.isSelf(p.primary) {"}}},
+	{"11 S7 the next round settles the previous one", violation.WrongResult, []edit{{libraryDir + "kv_read.go",
+		"if sequence != d.lastSequence {", "if false {"}}},
+	{"11 S7 a failed round is settled", violation.WrongResult, []edit{{libraryDir + "kv_round.go",
+		"sequence = w.Sequence\n", "sequence = w.Sequence\ndefer rd.own.settled.Store(sequence)\n"}}},
+	{"11 S8 a restarted replica has no doubts", violation.WrongResult, []edit{{libraryDir + "kv_replica.go",
+		"r.lineage = at.Lineage\n", "if r.lineage == 0 && r.sequence == 0 {\nr.doubts.checked.isDone = true\n}\nr.lineage = at.Lineage\n"}}},
+	{"11 S9 a replica reads alone below min-in-sync", violation.WrongResult, []edit{{libraryDir + "kv_read.go",
+		" && len(conf.Replicas) >= conf.MinInSync", ""}}},
 }
 
 // test is a test that notices rules in place of the simulator.
@@ -216,4 +265,5 @@ var testedRules = map[test][]rule{
 	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                slices.Concat(ownerRules, reportRules),
 	{libraryDir + "simulation", "^TestDropsLoseNoAcknowledgedWrite$/^with_stores$", failedSchedule}: libraryWriteRules,
 	{libraryDir + "simulation", "^TestUpdatesAreLinearizable$/^storage$", failedSchedule}:           updateRules,
+	{libraryDir + "simulation", "^TestLocalReadsAreLinearizable$/^storage$", failedSchedule}:        libraryReadRules,
 }
