@@ -78,6 +78,10 @@ func (c *Client) advertised(nodes *mapjson.Nodes) ([]*Server, error) {
 		if node.Membership == partition.Replaced {
 			continue // the node has been down for long, and may never return
 		}
+		if node.HTTPAddr == "" {
+			return nil, withClass(ErrInvalid, fmt.Errorf("this requires data nodes, but %s is a server on the cluster "+
+				"library, whose data only its application can reach; see docs/use/library.md", node.ID))
+		}
 		server, err := c.Server(node.HTTPAddr)
 		if err != nil {
 			return nil, fmt.Errorf("node %s: %w", node.ID, err)

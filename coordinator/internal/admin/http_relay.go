@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"net/http"
 
@@ -33,11 +34,16 @@ func (s *Server) otherPaths(hasConsole bool) http.HandlerFunc {
 
 	return func(w http.ResponseWriter, r *http.Request) {
 		application := s.FSM.Map().Application // empty until the cluster is created
-		if application != "" && application != state.DataNodeApplication {
-			serveLocally(w, r) // relaying would reveal the caller's token to another application's servers
-			return
+		switch {
+		case application == "" || application == state.DataNodeApplication:
+			relaying(w, r)
+		case relay.Covers(r): // relaying would reveal the caller's token to another application's servers
+			detail := fmt.Sprintf("only data nodes serve this request, and this cluster belongs to the application %q; "+
+				"ask one of the application's own servers", application)
+			problem(w, http.StatusNotFound, "no-such-route", detail)
+		default:
+			serveLocally(w, r)
 		}
-		relaying(w, r)
 	}
 }
 

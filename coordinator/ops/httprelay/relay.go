@@ -94,14 +94,18 @@ func (rl *Relay) Handler(next http.HandlerFunc) http.HandlerFunc {
 	})
 
 	return func(w http.ResponseWriter, r *http.Request) {
-		path := r.URL.EscapedPath() + "/"
-		coversPath := func(prefix string) bool { return strings.HasPrefix(path, prefix+"/") }
-		if httpaccess.IsRelayed(r) || !slices.ContainsFunc(rl.Paths, coversPath) {
+		if httpaccess.IsRelayed(r) || !rl.Covers(r) {
 			next(w, r)
 			return
 		}
 		relay(w, r)
 	}
+}
+
+// Covers reports whether a request is for one of the Paths.
+func (rl *Relay) Covers(r *http.Request) bool {
+	path := r.URL.EscapedPath() + "/"
+	return slices.ContainsFunc(rl.Paths, func(prefix string) bool { return strings.HasPrefix(path, prefix+"/") })
 }
 
 // serve forwards one request to a receiver, and streams the response back.

@@ -60,8 +60,8 @@ func TestServersOfOtherApplicationsGetNoRelayedRequest(t *testing.T) {
 		g.Application = "shop"
 		g.Start()
 		waittest.Eventually(t, "the cluster", func() bool { return g.Leader().Map().ClusterID != "" })
-		if got, text := send(t, "GET", g.Leader().HTTPAddr(), "/v1/kv/a", ""); got.StatusCode != 404 || !strings.Contains(text, "no-such-route") {
-			t.Errorf("got %d %s, want no-such-route", got.StatusCode, text)
+		if got, text := send(t, "GET", g.Leader().HTTPAddr(), "/v1/kv/a", ""); got.StatusCode != 404 || !strings.Contains(text, "only data nodes") {
+			t.Errorf("got %d %s, want 404 with the reason", got.StatusCode, text)
 		}
 	})
 }
