@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -118,6 +119,9 @@ func (t *keyTest) injectUnderLoad(ctx context.Context) error {
 	for i := range t.flags.Clients {
 		clients.Go(func() { t.runClient(loading, i+1) })
 	}
+	for i, m := range t.cluster.Nodes {
+		clients.Go(func() { t.runReader(loading, t.flags.Clients+2+i, m) }) // mustRequest has the number in between
+	}
 	err := t.join(ctx)
 	if err == nil && t.flags.Old != "" {
 		err = t.upgradeAndRollBack(ctx)
@@ -135,6 +139,18 @@ func (t *keyTest) injectUnderLoad(ctx context.Context) error {
 	return err
 }
 
+// runReader reads the hot keys at one server. Each server has its own reader, so its leases never lapse, and a server
+// that hangs does not keep the others from being read.
+func (t *keyTest) runReader(ctx context.Context, number int, at *cluster.Member) {
+	for wait.Sleep(ctx, rand.N(100*time.Millisecond)) {
+		t.sendTo(at, number, history.Get, t.hotKey())
+	}
+}
+
+func (t *keyTest) hotKey() string {
+	return fmt.Sprintf("hot-%d-%d", time.Since(t.start)/hotKeyLifetime, rand.IntN(hotKeys))
+}
+
 func (t *keyTest) runClient(ctx context.Context, number int) {
 	for wait.Sleep(ctx, rand.N(20*time.Millisecond)) {
 		period := time.Since(t.start) / hotKeyLifetime
@@ -143,7 +159,7 @@ func (t *keyTest) runClient(ctx context.Context, number int) {
 		case 0:
 			t.sendToAny(number, kind, fmt.Sprintf("cold-%d", rand.IntN(coldKeys)))
 		case 1:
-			t.sendToAny(number, kind, fmt.Sprintf("hot-%d-%d", period, rand.IntN(hotKeys)))
+			t.sendToAny(number, kind, t.hotKey())
 		default:
 			if !t.lacksUpdate.Load() {
 				t.sendToAny(number, history.Increment, fmt.Sprintf("counter-%d-%d", period, rand.IntN(counters)))
@@ -154,7 +170,11 @@ func (t *keyTest) runClient(ctx context.Context, number int) {
 
 // sendToAny sends a request to a random server, once, and records the request.
 func (t *keyTest) sendToAny(client int, kind history.Kind, key string) history.Operation {
-	to := t.cluster.Nodes[rand.IntN(len(t.cluster.Nodes))]
+	return t.sendTo(t.cluster.Nodes[rand.IntN(len(t.cluster.Nodes))], client, kind, key)
+}
+
+// sendTo is sendToAny for a given server.
+func (t *keyTest) sendTo(to *cluster.Member, client int, kind history.Kind, key string) history.Operation {
 	o := history.Operation{Client: client, Node: to.Name, Kind: kind, Key: key, Blind: kind != history.Get, Call: time.Since(t.start)}
 	method := http.MethodGet
 	if kind == history.Put {
@@ -224,7 +244,17 @@ func (t *keyTest) check() error {
 	fmt.Printf("%d writes acknowledged, %d reads, %d not applied, %d of unknown outcome\n", s.Acknowledged, s.Reads, s.NotApplied, s.Unknown)
 	verdict := history.Check(operations, t.flags.CheckTimeout, filepath.Join(t.dir, visualizationFile))
 	verdict.Print(os.Stdout)
-	return cmp.Or(checkVerdict(&verdict), t.checkEnough())
+	return cmp.Or(checkVerdict(&verdict), t.checkEnough(), t.checkAllHaveRead(operations))
+}
+
+// checkAllHaveRead returns an error unless the history has a read of a value at every server.
+func (t *keyTest) checkAllHaveRead(operations []history.Operation) error {
+	return forEach(t.cluster.Nodes, func(m *cluster.Member) error {
+		if !slices.ContainsFunc(operations, func(o history.Operation) bool { return o.Node == m.Name && o.Found }) {
+			return inconclusive("no read at %s has returned a value", m.Name)
+		}
+		return nil
+	})
 }
 
 func (t *keyTest) checkEnough() error {

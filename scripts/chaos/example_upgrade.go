@@ -29,7 +29,8 @@ func (n *nemesis) beginWithOldBinary(o *cluster.Options, old string) (err error)
 	return err
 }
 
-// upgradeAndRollBack gives all processes the new release, then the old one, and then the new one again.
+// upgradeAndRollBack gives all processes the new release, then the old one, and then the new one again. Finally it
+// raises the cluster version.
 func (t *keyTest) upgradeAndRollBack(ctx context.Context) error {
 	old := release{name: "old", coordinator: t.flags.Old, server: t.flags.OldServer}
 	current := release{name: "new", coordinator: t.newBinary, server: filepath.Join(t.dir, serverFile)}
@@ -39,7 +40,12 @@ func (t *keyTest) upgradeAndRollBack(ctx context.Context) error {
 		}
 	}
 	t.lacksUpdate.Store(false)
-	return nil
+
+	// The faults that follow meet the features of the new cluster version, which begin under load.
+	t.log("the upgrade is finished")
+	return await(ctx, t.cluster, "the cluster version is raised", func(ctx context.Context) error {
+		return t.cluster.Send(ctx, cluster.FinishUpgrade())
+	})
 }
 
 // roll restarts all members with another release, in random order.
