@@ -19,7 +19,7 @@ import (
 
 // benchCommand compares three nodes with etcd and Valkey. docs/reference/benchmarks.md explains the method.
 type benchCommand struct {
-	Parts   []string `default:"rates,costs" enum:"rates,costs" help:"rates: the comparison with etcd and Valkey. costs: the CPU time of options such as TLS."`
+	Parts   []string `default:"rates,costs" enum:"rates,library,costs" help:"rates: the comparison with etcd and Valkey. library: only its rows of the cluster library. costs: the CPU time of options such as TLS."`
 	Build   string   `default:"bin/holdfast" help:"The build to measure: the path of a binary, and after commas any of: partitions=N, secure, VARIABLE=VALUE, --node-flag=VALUE."`
 	Old     string   `help:"An older build to measure too."`
 	OldName string   `default:"older build" help:"Name of the older build in the results."`
@@ -34,6 +34,11 @@ type benchCommand struct {
 
 // Run measures, and prints and saves the results.
 func (b *benchCommand) Run(ctx context.Context) (err error) {
+	hasRates := slices.Contains(b.Parts, "rates")
+	hasLibrary := slices.Contains(b.Parts, "library")
+	if b.Publish && hasLibrary && !hasRates {
+		return errors.New("-publish replaces whole tables, so it needs the part rates in place of library")
+	}
 	if b.Valkey, err = exec.LookPath(b.Valkey); err != nil {
 		return fmt.Errorf("%w; install the package valkey-server of Debian 13 or conda-forge, or set -valkey", err)
 	}
@@ -42,7 +47,7 @@ func (b *benchCommand) Run(ctx context.Context) (err error) {
 		if err := b.describe(dir, r); err != nil {
 			return err
 		}
-		if slices.Contains(b.Parts, "rates") {
+		if hasRates || hasLibrary {
 			if err := b.measureRates(ctx, dir, r); err != nil {
 				return err
 			}
@@ -125,6 +130,10 @@ func (b *benchCommand) measureRates(ctx context.Context, dir string, r *speed.Re
 		defer clients.close()
 
 		etcdSystem := &speed.System{Name: "etcd", Processes: etcd.Processes, NewCall: clients.newCall}
+		if !slices.Contains(b.Parts, "rates") {
+			return r.MeasureLibrary(ctx, dir, b.Library, etcdSystem)
+		}
+
 		valkeySystem := &speed.System{Name: "Valkey", Processes: valkey.Processes, SlotsAddr: valkey.Targets[0]}
 		valkeySystem.BesideWrites = func(ctx context.Context) error {
 			return requestAcknowledgements(ctx, valkey.Targets[:redisShards])
