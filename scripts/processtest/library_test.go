@@ -79,10 +79,33 @@ func tryDial(address string) error {
 	return conn.Close()
 }
 
-// The changes in "Make it durable" keep the guide's promises.
-func TestDurableServerOfLibraryGuide(t *testing.T) {
+// The keys of a library cluster get out through its servers, and the commands for data nodes say so.
+func TestExportFromLibraryCluster(t *testing.T) {
 	t.Parallel()
-	binary := buildDurableServer(t)
+	dir := t.TempDir()
+	binary := filepath.Join(dir, "shop")
+	must(t, overlay.Build(t.Context(), dir, nil, "../../coordinator/cluster/example/bbolt", binary))
+	c := startShop(t, binary)
+	client := &http.Client{Timeout: time.Minute}
+	defer client.CloseIdleConnections()
+	for _, key := range []string{"a1", "b1"} {
+		must(t, askGuideServer(client, c.Nodes[0], http.MethodPost, "/kv/"+key+"/increment", "1"))
+	}
+
+	for _, m := range c.Nodes {
+		must(t, askGuideServer(client, m, http.MethodGet, "/export?prefix=a", `{"key":"YTE=","value":"MQ=="}`+"\n"))
+	}
+
+	for _, args := range [][]string{{"export"}, {"list"}, {"get", "a1"}, {"put", "a1", "v"}} {
+		if code, output := holdfast(t, c.Coordinators, args...); code == 0 || !strings.Contains(output, "data nodes") {
+			t.Errorf("%s: got exit code %d and %q, want an error about data nodes", args[0], code, output)
+		}
+	}
+}
+
+// startShop starts a cluster of servers that have the flags of the bbolt example.
+func startShop(t *testing.T, binary string) *cluster.Cluster {
+	t.Helper()
 	c := newCluster(t, cluster.Options{
 		Coordinators: 1, Partitions: 8, CoordinatorFlags: []string{"--application", "shop"},
 		Server: func(m *cluster.Member, coordinators []string) []string {
@@ -94,6 +117,13 @@ func TestDurableServerOfLibraryGuide(t *testing.T) {
 	for _, m := range c.Nodes {
 		waitUntil(t, time.Minute, m.Name+" listens", func() error { return tryDial(m.HTTP) })
 	}
+	return c
+}
+
+// The changes in "Make it durable" keep the guide's promises.
+func TestDurableServerOfLibraryGuide(t *testing.T) {
+	t.Parallel()
+	c := startShop(t, buildDurableServer(t))
 	leaving := c.Nodes[0]
 	others := c.Nodes[1:]
 
