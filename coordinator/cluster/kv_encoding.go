@@ -29,7 +29,10 @@ var errMalformed = errors.New("the message is malformed")
 var msgpack codec.MsgpackHandle
 
 // message is a *kvRequest or a *kvReply.
-type message interface{ walk(*walker) }
+type message interface {
+	walk(*walker)
+	sizeHint() int // about the size of the compact encoding
+}
 
 func encodingOf(b []byte) encoding {
 	if len(b) > 0 && b[0] == compactMark {
@@ -44,8 +47,7 @@ func (e encoding) encode(m message) (b []byte) {
 		return b
 	}
 
-	const usualSize = 512
-	w := walker{b: append(make([]byte, 0, usualSize), compactMark)}
+	w := walker{b: append(make([]byte, 0, m.sizeHint()), compactMark)}
 	m.walk(&w)
 	return w.b
 }
@@ -62,6 +64,14 @@ func decode(b []byte, m message) error {
 		return errMalformed
 	}
 	return nil
+}
+
+func (r *kvRequest) sizeHint() int {
+	return 48 + len(r.Receiver) + len(r.Route) + len(r.Change.Key) + len(r.Change.Value) + int(recordBytes(r.Changes))
+}
+
+func (r *kvReply) sizeHint() int {
+	return 32 + len(r.Change.Key) + len(r.Change.Value) + int(recordBytes(r.Page.Records))
 }
 
 func (r *kvRequest) walk(w *walker) {
