@@ -83,6 +83,21 @@ func TestForwardedReadEndsDoubt(t *testing.T) {
 	})
 }
 
+func TestGetDoesNotWaitForHungStorage(t *testing.T) {
+	withOnePartition(t, func(t *testing.T, w *kvCluster, primary *kvServer, others []*kvServer) {
+		w.put(primary, "k", "v")
+		w.put(primary, "other", "reports the first write as settled")
+		w.waitReadsAlone(others[0], "k")
+		others[0].storage.getTime.Store(int64(time.Minute))
+
+		began := time.Now()
+		got := w.get(others[0], "k")
+		if took := time.Since(began); got != "v" || took > 5*time.Second {
+			t.Errorf("got %q after %v, want v from the other servers", got, took)
+		}
+	})
+}
+
 // An earlier process has left a write at all replicas but one. The ranges of their pages therefore differ.
 func TestKVCheckFindsEveryDifference(t *testing.T) {
 	t.Parallel()
