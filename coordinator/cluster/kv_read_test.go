@@ -269,3 +269,93 @@ func TestNewFeaturesWaitForClusterVersion6(t *testing.T) {
 		w.checkHistory()
 	})
 }
+
+// Many callers read one key at the secondaries, whose Storage is healthy but takes 10 ms for a Get.
+func TestReadersRemoveNoReplica(t *testing.T) {
+	const readers = 600
+	withOnePartition(t, func(t *testing.T, w *kvCluster, primary *kvServer, others []*kvServer) {
+		w.isFast.Store(true)
+		w.put(primary, "k", "v")
+		w.put(primary, "other", "v")
+		for range 20 {
+			for _, s := range w.all() {
+				w.get(s, "k")
+			}
+			w.sleep(50 * time.Millisecond)
+		}
+		for _, s := range w.all() {
+			s.storage.getTime.Store(int64(10 * time.Millisecond))
+		}
+		epoch := primary.Map().Partitions[0].Epoch
+
+		var calls sync.WaitGroup
+		for _, s := range others {
+			for range readers {
+				calls.Go(func() { _, _, _ = s.Get(t.Context(), "k") })
+			}
+		}
+		w.sleep(time.Millisecond)
+		began := time.Now()
+		w.put(primary, "other", "w")
+		if took := time.Since(began); took > 200*time.Millisecond {
+			t.Errorf("the Put took %v", took)
+		}
+		calls.Wait()
+
+		if got := primary.Map().Partitions[0].Epoch; got != epoch {
+			t.Errorf("the epoch has gone from %d to %d", epoch, got)
+		}
+	})
+}
+
+// After one Scan that has nearly made an update time out, a server takes part in no further checks for a long time.
+func TestSlowScanRemovesNoReplica(t *testing.T) {
+	withOnePartition(t, func(t *testing.T, w *kvCluster, primary *kvServer, others []*kvServer) {
+		w.isFast.Store(true)
+		w.put(primary, "k", "v")
+		others[0].storage.scanTime.Store(int64(1500 * time.Millisecond))
+		epoch := primary.Map().Partitions[0].Epoch
+
+		for began := time.Now(); time.Since(began) < time.Minute; w.sleep(100 * time.Millisecond) {
+			w.get(primary, "k")
+			w.put(primary, "other", time.Now().String())
+		}
+
+		if got := others[0].storage.scans.Load(); got != 1 {
+			t.Errorf("got %d calls of Scan, want 1", got)
+		}
+		if got := primary.Map().Partitions[0].Epoch; got != epoch {
+			t.Errorf("the epoch has gone from %d to %d", epoch, got)
+		}
+	})
+}
+
+// Only one server is slow to read pages, as after a reboot that has emptied its page cache.
+func TestCheckSparesSlowPeer(t *testing.T) {
+	withOnePartition(t, func(t *testing.T, w *kvCluster, primary *kvServer, others []*kvServer) {
+		w.isFast.Store(true)
+		const pages, pageTime = 30, 100 * time.Millisecond
+		value := make([]byte, cluster.MaxValueBytes)
+		for _, s := range w.all() {
+			for i := range pages {
+				s.storage.Apply("partition-0", []cluster.Change{{Key: fmt.Sprint("key-", i), Value: value}})
+			}
+			s.storage.scanTime.Store(int64(time.Millisecond))
+		}
+		slow := others[0]
+		slow.storage.scanTime.Store(int64(pageTime))
+
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		began := time.Now()
+		for ctx.Err() == nil {
+			w.get(primary, "z")
+			w.put(primary, "hot", time.Now().String())
+			w.sleep(time.Millisecond)
+		}
+		share := (time.Duration(slow.storage.scans.Load()) * pageTime).Seconds() / time.Since(began).Seconds()
+		if share > 0.2 {
+			t.Errorf("one check has used the slow Storage for %.2f of the time, want at most 0.2", share)
+		}
+	})
+}

@@ -81,7 +81,7 @@ func (q *callQueue) withdraw(c *call, latest callState) bool {
 }
 
 // take removes the calls of a round: the first one, the later writes while hasRoom allows them, and the reads of the
-// round's keys. A read of another key could add a value of any size. If first was withdrawn, take returns no calls.
+// first one's key. Reads of further keys could each add a value of any size. If first was withdrawn, there are none.
 func (q *callQueue) take(first *call, maxCalls int, hasRoom func(*Change) bool) (calls []*call) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -102,7 +102,7 @@ func (q *callQueue) take(first *call, maxCalls int, hasRoom func(*Change) bool) 
 			takesWrites = takesWrites && size < maxRoundBytes && hasRoom(change) // no write overtakes another
 			joins = takesWrites
 		default:
-			joins = slices.ContainsFunc(calls, func(taken *call) bool { return taken.request.Change.Key == change.Key })
+			joins = change.Key == first.request.Change.Key
 		}
 
 		if joins {

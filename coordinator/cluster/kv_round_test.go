@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -120,6 +121,51 @@ func TestKVCallsOfRoundHaveOwnOutcomes(t *testing.T) {
 			if got := s.storage.batchSizes(); !slices.Equal(got, []int{1, 2, 1}) {
 				t.Errorf("%s has applied lists of %v changes, want 1, 2 and 1", s.NodeID(), got)
 			}
+		}
+	})
+}
+
+// If reads joined the round of any write of their key, each conflict would add a large stored value to the message.
+func TestConflictsKeepRoundSmall(t *testing.T) {
+	withOnePartition(t, func(t *testing.T, w *kvCluster, primary *kvServer, others []*kvServer) {
+		const keys = 24
+		var calls sync.WaitGroup
+		resumeUpdates := make(chan struct{})
+		for i := range keys {
+			calls.Go(func() {
+				err := primary.Update(t.Context(), fmt.Sprint(i), func([]byte, bool) ([]byte, error) {
+					<-resumeUpdates
+					return []byte("small"), nil
+				})
+				if err != nil {
+					t.Log(err)
+				}
+			})
+		}
+		w.sleep(4 * time.Second) // the locks and the leases expire
+		for i := range keys {
+			w.put(primary, fmt.Sprint(i), strings.Repeat("v", cluster.MaxValueBytes))
+		}
+		epoch := primary.Map().Partitions[0].Epoch
+
+		resumeRound := make(chan struct{})
+		others[0].storage.beforeApply.Store(new(func() error {
+			<-resumeRound
+			return nil
+		}))
+		calls.Go(func() { _ = primary.Put(t.Context(), "first", nil) })
+		synctest.Wait()
+		close(resumeUpdates)
+		synctest.Wait()
+		for i := range keys {
+			calls.Go(func() { _, _, _ = primary.Get(t.Context(), fmt.Sprint(i)) })
+		}
+		synctest.Wait()
+		close(resumeRound)
+		calls.Wait()
+
+		if got := primary.Map().Partitions[0].Epoch; got != epoch {
+			t.Errorf("the epoch has gone from %d to %d", epoch, got)
 		}
 	})
 }

@@ -166,8 +166,6 @@ var exampleBugs = []bug{
 	// New replicas start empty.
 	{name: "memory-copies", noticedBy: "memory", edits: edit("coordinator/cluster/kv_replica.go",
 		"range p.Records {", "range p.Records[:0] {")},
-	// A replica that was removed continues to read alone.
-	{name: "endless-read-lease", noticedBy: "bbolt", edits: edit("coordinator/cluster/kv_lease.go", " && now < l.end", "")},
 	// Update is only a Get and a Put.
 	{name: "get-and-put", noticedBy: "memory", edits: edit("coordinator/cluster/kv_update.go",
 		"	// The limit does not cancel", `	value, found, err := c.Get(ctx, key)

@@ -45,6 +45,11 @@ func BenchmarkCalls(b *testing.B) {
 			measure("Put", func(s *cluster.Client, key string, n int64) error {
 				return s.Put(b.Context(), key, fmt.Appendf(nil, "%100d", n))
 			})
+			// The replicas read alone only once they have their leases, and have been compared with each other.
+			for n, began := 0, time.Now(); time.Since(began) < 5*time.Second; n++ {
+				_, _, err := servers[n%3].Get(b.Context(), strconv.Itoa(n%keys))
+				check(b, err)
+			}
 			measure("Get", func(s *cluster.Client, key string, _ int64) error {
 				_, _, err := s.Get(b.Context(), key)
 				return err
