@@ -160,7 +160,8 @@ func (w *walker) bytes(v *[]byte) {
 	if !w.isDecoding {
 		w.b = append(w.b, *v...)
 	} else { // a Storage may keep the value, which must not keep the rest of the message in memory
-		*v, w.b = bytes.Clone(w.b[:n]), w.b[n:]
+		*v = bytes.Clone(w.b[:n])
+		w.b = w.b[n:]
 	}
 }
 
@@ -169,7 +170,8 @@ func (w *walker) text(v *string) {
 	if !w.isDecoding {
 		w.b = append(w.b, *v...)
 	} else {
-		*v, w.b = string(w.b[:n]), w.b[n:]
+		*v = string(w.b[:n])
+		w.b = w.b[n:]
 	}
 }
 

@@ -65,7 +65,8 @@ func cpuTime(b *testing.B) time.Duration {
 }
 
 func startServers(b *testing.B, usesDisk bool) (servers []*cluster.Client) {
-	dir, addr := b.TempDir(), freeAddr(b)
+	dir := b.TempDir()
+	addr := freeAddr(b)
 	check(b, coordinator.PermitBootstrap(dir))
 	c, err := coordinator.Start(b.Context(), coordinator.Config{
 		ID: "c1", DataDir: dir, PeerAddr: addr, InitialCluster: map[string]string{"c1": addr}, Application: "shop",
