@@ -70,6 +70,17 @@ describe("a client", { concurrency: true }, () => {
     assert.equal(await store.setTTL(key, "1h"), null);
   });
 
+  it("returns a value as a Response", async () => {
+    await store.put("response", "a=1", { contentType: "application/x-www-form-urlencoded" });
+    const get = () => store.get("response");
+
+    assert.ok((await get()) instanceof Response);
+    assert.equal(await new Response((await get()).body).text(), "a=1");
+    assert.deepEqual(await (await get()).bytes(), new TextEncoder().encode("a=1"));
+    assert.equal((await (await get()).formData()).get("a"), "1");
+    assert.equal((await (await get()).blob()).type, "application/x-www-form-urlencoded");
+  });
+
   it("rejects arguments that fetch would garble or ignore", async () => {
     for (const args of [["k", {}], ["k"], ["..", "v"], [undefined, "v"], ["k", "v", { etag: "x" }]]) {
       await assert.rejects(store.put(...args), TypeError);

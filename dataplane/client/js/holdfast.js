@@ -41,6 +41,8 @@ const JSON_BODY = { "Content-Type": "application/json" };
 const UNTRUSTED_CERTIFICATE = /CERT|^UNABLE_TO_/;
 const NOT_CONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|ERR_SSL_WRONG_VERSION_NUMBER)$/;
 
+const IS_NODE = Boolean(globalThis.navigator?.userAgent.startsWith("Node.js"));
+
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /** @implements {api.HoldfastError} */
@@ -1418,8 +1420,60 @@ function toResponse({ response, content }) {
 
 /** @param {Reply} reply */
 function storedValue(reply) {
-  const etag = newETag(reply);
-  return reply.response.ok ? Object.assign(toResponse(reply), { etag: etag ?? "" }) : null;
+  if (!reply.response.ok) return null;
+  return Object.assign(IS_NODE ? new BufferedResponse(reply) : toResponse(reply), { etag: newETag(reply) ?? "" });
+}
+
+/**
+ * A BufferedResponse creates a stream only on demand, because in Node.js that takes a quarter of the CPU time of a get.
+ * Other runtimes must not use it, because their own functions, such as Cache.put, would see no body.
+ */
+class BufferedResponse extends Response {
+  #reply;
+  /** @type {Response | undefined} */
+  #streamed;
+
+  /** @param {Reply} reply */
+  constructor(reply) {
+    super();
+    this.#reply = reply;
+  }
+
+  get headers() {
+    return this.#reply.response.headers;
+  }
+
+  get body() {
+    return (this.#streamed ??= this.clone()).body;
+  }
+
+  clone() {
+    return toResponse(this.#reply);
+  }
+
+  async text() {
+    return decoder.decode(this.#reply.content).replace(/^\uFEFF/, ""); // as Response.text does
+  }
+
+  async json() {
+    return JSON.parse(await this.text());
+  }
+
+  async bytes() {
+    return new Uint8Array(this.#reply.content);
+  }
+
+  async arrayBuffer() {
+    return (await this.bytes()).buffer;
+  }
+
+  blob() {
+    return this.clone().blob();
+  }
+
+  formData() {
+    return this.clone().formData();
+  }
 }
 
 /** @param {Reply} reply */
