@@ -2,6 +2,7 @@ package clienttest
 
 import (
 	"crypto/rand"
+	"fmt"
 	"net"
 	"net/http"
 	"os"
@@ -251,6 +252,36 @@ func TestResumedWatch(t *testing.T) {
 		p.closeConnections()
 		other.call("delete", `"key":"@a"`).succeeds()
 		d.wantEvent("delete", "a", "")
+	})
+}
+
+// The accounts are in different partitions, so a transaction may arrive in several messages, and even in several streams.
+func TestMirrorShowsWholeTransactions(t *testing.T) {
+	t.Parallel()
+	const accounts, transactions = 8, 40
+	forEachLanguage(t, func(t *testing.T, l language) {
+		d, p, other := l.connectThroughProxies(t, 0)
+		d.call("mirror", `"prefix":"@"`).succeeds()
+		d.call("next_view", "").returns("{}")
+
+		var increments []string
+		for i := range accounts {
+			increments = append(increments, fmt.Sprintf(`{"op":"increment","key":"@%d","delta":1}`, i))
+		}
+		for n := 1; n <= transactions; n++ {
+			other.send("transact", `"then":[%s]`, strings.Join(increments, ","))
+			if n%10 == 0 {
+				p.closeConnections()
+			}
+
+			view, _ := d.call("next_view", "").succeeds().(map[string]any)
+			for i := range accounts {
+				if view[d.prefix+strconv.Itoa(i)] != strconv.Itoa(n) {
+					t.Fatalf("got the view %v, want %d in all %d accounts", view, n, accounts)
+				}
+			}
+			other.finish("transact").succeeds()
+		}
 	})
 }
 
