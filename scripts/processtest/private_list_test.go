@@ -111,7 +111,7 @@ func TestPrivateListsBehindNginx(t *testing.T) {
 	ada.waitForItems("Tea!", "Milk", "Eggs", "Rice")
 	eve.waitForItems("Apples")
 	if !evaluate[bool](ada.tab, "keptRow.isConnected") {
-		t.Error("the watch has started over instead of resuming at its cursor")
+		t.Error("the page has replaced its rows")
 	}
 
 	ada.click("#shared", "")

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/cdproto/input"
 	"github.com/chromedp/chromedp"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -69,6 +70,56 @@ func (p listTab) add(text string) {
 	p.fill("#add input", text+"\r")
 }
 
+// fill types a text over what a field has. Unlike tab.fill, it sends each character with its keydown event, as a
+// keyboard does, so a handler that cancels the event also suppresses the character.
+func (p listTab) fill(selector, text string) {
+	p.t.Helper()
+	p.tab.fill(selector, "")
+	for _, r := range text {
+		key := string(r)
+		if r == '\r' {
+			key = "Enter"
+		}
+		for _, event := range []input.DispatchKeyEventParams{
+			{Type: "keyDown", Key: key, Text: string(r)},
+			{Type: "keyUp", Key: key},
+		} {
+			_, err := chromedp.Call(p.ctx, input.DispatchKeyEvent, event)
+			must(p.t, err)
+		}
+	}
+}
+
+// waitUntilInWindow waits until an element with a text is completely in the window, without scrolling.
+func (p listTab) waitUntilInWindow(selector, text string) {
+	p.t.Helper()
+	p.waitFor(`((box) => box?.height > 0 && box.top >= 0 && box.bottom <= innerHeight)(` +
+		element(selector, text) + `?.getBoundingClientRect())`)
+}
+
+// beginOutage lets no PUT through until endOutage. Each attempt takes a minute by the page's clock, so the client gives
+// up at once. The page's variable "failures" counts the attempts.
+func (p listTab) beginOutage() {
+	p.t.Helper()
+	evaluate[bool](p.tab, `{
+		const [send, now] = [fetch, Date.now];
+		Object.assign(window, { isDown: true, failures: 0 });
+		Date.now = () => now() + 60_000 * failures;
+		window.fetch = async (address, options) => {
+			if (!isDown || options.method !== 'PUT') return send(address, options);
+			failures++;
+			throw new TypeError('Failed to fetch');
+		};
+	}; true`)
+}
+
+// endOutage lets the writes through again, and waits until all are saved.
+func (p listTab) endOutage() {
+	p.t.Helper()
+	evaluate[bool](p.tab, "isDown = false")
+	p.waitFor(`document.querySelector('#outbox').innerHTML === ''`)
+}
+
 // waitForItems waits until the list has exactly these items. An item that is done ends with "!".
 func (p listTab) waitForItems(items ...string) {
 	p.t.Helper()
@@ -115,7 +166,7 @@ func editTogether(t *testing.T, c *cluster.Cluster, first, second listTab, scree
 	first.waitForItems("Rye bread", "Oat milk!", "Six eggs", "Lemons")
 	first.inspect(screenshot)
 
-	// If the watch starts over, the page replaces its rows.
+	// A failover must keep the rows, because the user may be typing in one.
 	evaluate[bool](first.tab, `Boolean(window.keptRow = document.querySelector('li'))`)
 	name := first.node()
 	must(t, c.Nodes[slices.IndexFunc(c.Nodes, func(m *cluster.Member) bool { return m.Name == name })].Kill())
@@ -132,7 +183,7 @@ func editTogether(t *testing.T, c *cluster.Cluster, first, second listTab, scree
 		}
 	}
 	if !evaluate[bool](first.tab, "keptRow.isConnected") {
-		t.Error("the watch has started over, want that it resumes at its cursor")
+		t.Error("the page has replaced its rows")
 	}
 }
 
@@ -240,17 +291,7 @@ func TestSharedListOutlastsLongOutage(t *testing.T) {
 	p.waitForItems("Milk")
 	p.waitFor(`document.querySelector('#outbox').innerHTML === ''`)
 
-	// No write gets through, and each attempt takes a minute by the page's clock, so the client gives up at once.
-	evaluate[bool](p.tab, `{
-		const [send, now] = [fetch, Date.now];
-		Object.assign(window, { isDown: true, failures: 0 });
-		Date.now = () => now() + 60_000 * failures;
-		window.fetch = async (address, options) => {
-			if (!isDown || options.method !== 'PUT') return send(address, options);
-			failures++;
-			throw new TypeError('Failed to fetch');
-		};
-	}; true`)
+	p.beginOutage()
 	p.add("Coffee")
 	p.fill("li .text", "Oat milk\r")
 	p.waitFor("failures >= 2")
@@ -266,9 +307,81 @@ func TestSharedListOutlastsLongOutage(t *testing.T) {
 	p.click("#outbox .stopped .retry", "")
 	p.waitFor("failures >= 3")
 
-	evaluate[bool](p.tab, "isDown = false")
+	p.endOutage()
 	p.waitForItems("Oat milk", "Coffee")
+}
+
+func TestSharedListSavesEditThatIsTakenBack(t *testing.T) {
+	t.Parallel()
+	p, keys := newListTab(t)
+	_, err := keys.Put(t.Context(), "list/1", []byte(`{"text":"eggs"}`))
+	must(t, err)
+	p.waitForItems("eggs")
+
+	p.beginOutage()
+	p.fill("li .text", "eggs x12\r")
+	p.waitFor("failures >= 1")
+	p.fill("li .text", "eggs\r")
+	p.endOutage()
+
+	saved, err := keys.Get(t.Context(), "list/1")
+	must(t, err)
+	if want := `{"text":"eggs"}`; string(saved.Data) != want {
+		t.Errorf("got %s, want %s", saved.Data, want)
+	}
+	p.waitForItems("eggs")
+}
+
+func TestSharedListShowsWarningsOfLongList(t *testing.T) {
+	t.Parallel()
+	p, keys := newListTab(t)
+	var puts []client.Op
+	for i := range 30 {
+		puts = append(puts, client.PutOp(fmt.Sprintf("list/%02d", i), fmt.Appendf(nil, "Item %d", i+1)))
+	}
+	_, err := keys.Batch(t.Context(), puts)
+	must(t, err)
+	p.waitForText("#count", "0 of 30 done")
+
+	p.fill("li .text", "Mine")
+	_, err = keys.Put(t.Context(), "list/00", []byte("Theirs"))
+	must(t, err)
+	p.do(chromedp.KeyEvent("\r"))
+	p.waitUntilInWindow("#notice", "“Mine” was not saved")
+
+	p.beginOutage()
+	p.add("Coffee")
+	p.waitUntilInWindow("#outbox p", "“Coffee” is not saved yet")
+	p.inspect("shared-list-long")
+}
+
+// A cluster without certificates ignores the tokens.
+func TestSharedListHidesTextOfPreviousUser(t *testing.T) {
+	t.Parallel()
+	p, _ := newListTab(t)
+	connect := func(token string) {
+		evaluate[bool](p.tab, `document.querySelector('#connection').open = true`)
+		p.fill("#token", token+"\r")
+		p.node()
+	}
+	connect("hf_first")
+	p.add("Milk")
+	p.waitForItems("Milk")
 	p.waitFor(`document.querySelector('#outbox').innerHTML === ''`)
+
+	p.beginOutage()
+	p.add("secret item")
+	p.fill("li .text", "secret edit")
+	p.fill("#add input", "secret draft")
+	p.waitForText("#outbox", "secret edit")
+	connect("hf_second")
+
+	p.waitForText("#notice", "were discarded")
+	p.waitForItems("Milk")
+	const everything = `document.body.textContent + [...document.querySelectorAll('input')].map((e) => e.value)`
+	if shown := evaluate[string](p.tab, everything); strings.Contains(shown, "secret") {
+		t.Errorf("the page still has the text of the previous user: %s", shown)
+	}
 }
 
 func TestSharedListSurvivesDeletedAndMalformedItems(t *testing.T) {
@@ -280,9 +393,10 @@ func TestSharedListSurvivesDeletedAndMalformedItems(t *testing.T) {
 			w.Header().Set("Access-Control-"+name, "*")
 		}
 		w.Header().Set("Holdfast-Node", "n1")
-		fmt.Fprintln(w, `{"events": [{"type": "put", "key": "list/1", "etag": "1", "refreshed": true}]}`)
-		fmt.Fprintf(w, `{"events": [{"type": "put", "key": "list/0", "etag": "0", "value": %q}]}`+"\n", malformed)
-		fmt.Fprintln(w, `{"events": [{"type": "put", "key": "list/2", "etag": "2", "value": "Tea"}], "cursor": "c"}`)
+		fmt.Fprintf(w, `{"events": [{"type": "item", "key": "list/0", "etag": "0", "value": %q}]}`+"\n", malformed)
+		fmt.Fprintln(w, `{"events": [{"type": "synced"}], "cursor": "c"}`)
+		fmt.Fprintln(w, `{"events": [{"type": "put", "key": "list/1", "etag": "1", "refreshed": true, "partition": 0, "sequence": 1}]}`)
+		fmt.Fprintln(w, `{"events": [{"type": "put", "key": "list/2", "etag": "2", "value": "Tea", "partition": 0, "sequence": 2}]}`)
 	}))
 	t.Cleanup(node.Close)
 

@@ -1,21 +1,21 @@
 // The shared list, and a private one for each user. An item is a key below the list's prefix, with JSON as its value.
-// The page shows what the watch delivers, and each write names the ETag of the version that the user saw. A change stays
+// The page shows a mirror of these keys, and each write names the ETag of the version that the user saw. A change stays
 // in the outbox until a node has confirmed it, so that an outage loses nothing.
 import { escapeSubject, Holdfast, Rejection } from "./holdfast.js";
 import { finishSignIn, startSignIn, subjectOf } from "./sign-in.js";
 
-const RETRY_PAUSE = 5_000; // in milliseconds, after the client has given up on a write
+const RETRY_PAUSE = 5_000; // in milliseconds, after the client has given up
 
 const $ = (selector, parent = document) => parent.querySelector(selector);
-const rows = new Map(); // key → { element, version: { etag, item, text }, edited: the version that the user's typing changes }
+const rows = new Map(); // key → { element, version: { etag, item, text }, edit: { version, text } before the typing }
 const ownWrites = new Map(); // ETag and key → the version by which this tab has replaced it
 let writes = Promise.resolve(); // this tab sends one write at a time
 let writing = new AbortController(); // the AbortController of the writes that were made with this store's token
 let store;
-let hasToken;
+let identity; // the subject of the signed token, or else the token itself
 let user; // the subject of the signed token, if there is one
 let prefix; // the prefix of the list that is shown
-let watching; // the AbortController of that list's watch
+let watching; // the AbortController of that list's mirror
 
 async function start() {
   // The settings survive a visit to the provider, and signing out.
@@ -41,22 +41,30 @@ function showSignInFailure(error) {
 function connect(token, subject) {
   try {
     store = new Holdfast($("#nodes").value.trim().split(/\s+/), token);
-  } catch {
+  } catch (error) {
     $("#connection").open = true;
-    notify("Enter the nodes as URLs, such as http://127.0.0.1:7070.");
+    notify(`Check the nodes and the token: ${error.message}.`);
     return;
   }
 
-  // The waiting changes may be someone else's, so they are never sent with the new token unless the user retries them.
+  // The waiting changes are never sent with the new token unless the user retries them. If the token may be someone
+  // else's, that person must not even see them.
   writing.abort();
   writing = new AbortController();
-  if (user && subject !== user) $("#outbox").replaceChildren();
+  const isOtherUser = identity && identity !== (subject ?? token);
+  const hasLostChanges = isOtherUser && $("#outbox").hasChildNodes();
+  if (isOtherUser) {
+    $("#outbox").replaceChildren();
+    $("#add").reset();
+    for (const row of rows.values()) row.edit = undefined;
+  }
 
-  hasToken = Boolean(token);
+  identity = subject ?? token;
   user = subject;
   $("#user").textContent = user ? `Signed in as ${user}` : "";
   $("nav").hidden = !user;
   showList(Boolean(user));
+  if (hasLostChanges) notify("The unsaved changes of the previous token were discarded.");
 }
 
 function showList(isPrivate) {
@@ -70,48 +78,28 @@ function showList(isPrivate) {
 
   watching?.abort();
   watching = new AbortController();
-  [...rows.keys()].forEach(removeRow);
-  showCount(false);
+  draw(new Map());
+  $("#empty").hidden = true;
   follow(watching.signal);
 }
 
 async function follow(signal) {
   notify("");
-  setStatus("waiting", "Connecting");
-  let isSynced = false;
-  let node;
+  let mirror, node;
   let failures = 0;
+  const showStatus = () => (mirror && node ? setStatus("live", `Live at ${node}`) : setStatus("waiting", "Connecting"));
+  function onConnection(event) {
+    node = event.node;
+    failures = node ? 0 : failures + 1;
+    $("#unreachable").hidden = failures < 6;
+    showStatus();
+  }
+
   try {
-    for await (const event of store.watch(prefix, { renewals: true, signal })) {
-      switch (event.type) {
-        case "connected":
-          node = event.node;
-          failures = 0;
-          $("#unreachable").hidden = true;
-          break;
-        case "disconnected":
-          node = undefined;
-          $("#unreachable").hidden = ++failures < 6;
-          break;
-        case "resync":
-          isSynced = false;
-          [...rows.keys()].forEach(removeRow);
-          break;
-        case "synced":
-          isSynced = true;
-          break;
-        case "item":
-        case "put":
-          setRow(event);
-          break;
-        case "delete":
-          removeRow(event.key);
-          break;
-      }
-      if (node && isSynced) setStatus("live", `Live at ${node}`);
-      else setStatus("waiting", "Connecting");
-      showCount(isSynced);
-    }
+    showStatus();
+    mirror = await outlastOutage(() => store.mirror(prefix, { onConnection, signal }), signal);
+    showStatus();
+    for await (const view of mirror) draw(view);
   } catch (error) {
     if (signal.aborted) return;
     setStatus("rejected", "Rejected");
@@ -132,7 +120,7 @@ function add(text) {
 function change(key, version, fields) {
   const what = fields?.text ? `“${fields.text}”` : `Your change of “${version.text}”`;
   enqueue(key, what, async (signal) => {
-    // The watch may not have shown this tab's earlier writes yet. Different keys can have the same ETag.
+    // The mirror may not have shown this tab's earlier writes yet. Different keys can have the same ETag.
     while (ownWrites.has(version.etag + key)) version = ownWrites.get(version.etag + key);
     const options = { ifMatch: version.etag, signal };
     const item = fields && { ...version.item, ...fields };
@@ -142,10 +130,11 @@ function change(key, version, fields) {
     if (!etag) {
       const current = await store.get(key, { signal });
       if (!item && !current) return;
-      if (item && (await current?.text()) === JSON.stringify(item)) etag = current.headers.get("ETag");
+      if (item && (await current?.text()) === JSON.stringify(item)) etag = current.etag;
     }
 
     if (!etag) {
+      signal.throwIfAborted(); // another user may be looking by now
       notify(`${$("#notice").textContent} Another tab changed this item first. ${what} was not saved.`.trim());
       drawRow(key);
     } else if (item) {
@@ -184,14 +173,13 @@ function enqueue(key, what, write) {
 }
 
 /** The client gives up after 30 s. Because every write here has a condition, it is safe to begin again. */
-async function outlastOutage(write, signal) {
+async function outlastOutage(call, signal) {
   for (;;) {
     signal.throwIfAborted();
     try {
-      return await write(signal);
+      return await call(signal);
     } catch (error) {
-      const isFinal = error instanceof Rejection && error.status < 500 && ![408, 409, 429].includes(error.status);
-      if (isFinal || signal.aborted) throw error;
+      if (!error.isRetryable) throw error;
     }
     await new Promise((resolve) => setTimeout(resolve, RETRY_PAUSE));
   }
@@ -202,19 +190,20 @@ function once(action) {
   return (event) => event.detail > 1 || action();
 }
 
-function setRow({ key, etag, value, value_base64, refreshed }) {
-  // A watch may replay the new TTL of an item that has since been deleted. Such an event carries no value.
-  if (refreshed && !rows.has(key)) return;
+function draw(view) {
+  for (const key of rows.keys()) if (!view.has(key)) removeRow(key);
+  for (const { key, key_base64, etag, value, value_base64 } of view.values()) {
+    // Other clients may use keys that cannot be part of a URL, so this page could not change such an item.
+    if (key_base64 || key.includes("\0") || key.includes("/../") || rows.get(key)?.version.etag === etag) continue;
 
-  // Other clients may use keys that cannot be part of a URL. A change of such an item would block the outbox forever.
-  if (key === undefined || key.includes("\0") || key.includes("/../")) return;
+    if (!rows.has(key)) createRow(key);
+    rows.get(key).version = { etag, ...(value_base64 ? { text: "(binary data)" } : parseItem(value)) };
+    drawRow(key);
+  }
 
-  if (!rows.has(key)) createRow(key);
-  const row = rows.get(key);
-  if (refreshed) row.version = { ...row.version, etag };
-  else if (value_base64) row.version = { etag, text: "(binary data)" }; // without an item, it can only be deleted
-  else row.version = { etag, ...parseItem(value ?? "") };
-  drawRow(key);
+  const done = [...rows.values()].filter((row) => row.version.item?.done === true).length;
+  $("#count").textContent = rows.size ? `${done} of ${rows.size} done` : "";
+  $("#empty").hidden = rows.size > 0;
 }
 
 /** Other clients may store any text, and further fields, which a change must keep. */
@@ -234,8 +223,8 @@ function createRow(key) {
   const row = { element };
   const text = $(".text", element);
   element.dataset.key = key;
-  text.oninput = () => (row.edited ??= row.version);
-  text.onkeydown = (event) => event.key === "Enter" && !event.isComposing && text.blur();
+  text.onbeforeinput = () => (row.edit ??= { version: row.version, text: text.value });
+  text.addEventListener("keydown", (event) => event.key === "Enter" && !event.isComposing && text.blur());
   text.onblur = () => document.activeElement === text || saveText(key, row); // not if the user only switches windows
   $(".done", element).onchange = (event) => change(key, row.version, { done: event.target.checked });
   $(".delete", element).onclick = once(() => change(key, row.version));
@@ -243,12 +232,13 @@ function createRow(key) {
   $("#items").insertBefore(element, [...$("#items").children].find((other) => other.dataset.key > key) ?? null);
 }
 
+/** Compares the text with what the field showed before, which may be an earlier change that is not saved yet. */
 function saveText(key, row) {
-  const { edited } = row;
+  const { edit } = row;
   const text = $(".text", row.element).value;
-  row.edited = undefined;
-  if (edited && text !== edited.text) change(key, edited, { text });
-  else if (edited) drawRow(key);
+  row.edit = undefined;
+  if (edit && text !== edit.text) change(key, edit.version, { text });
+  else if (edit && edit.version !== row.version) drawRow(key);
 }
 
 function drawRow(key) {
@@ -256,23 +246,16 @@ function drawRow(key) {
   if (!row) return;
   const { item, text } = row.version;
   Object.assign($(".done", row.element), { checked: item?.done === true, disabled: !item });
-  $(".text", row.element).readOnly = !item;
+  $(".text", row.element).readOnly = !item; // binary data can only be deleted
   $(".etag", row.element).textContent = row.version.etag.replaceAll('"', "");
-  if (!row.edited) $(".text", row.element).value = text;
+  if (!row.edit) $(".text", row.element).value = text;
 }
 
 function removeRow(key) {
   const row = rows.get(key);
-  if (!row) return;
   saveText(key, row); // the user may be typing in it
   row.element.remove();
   rows.delete(key);
-}
-
-function showCount(isSynced) {
-  const done = [...rows.values()].filter((row) => row.version.item?.done === true).length;
-  $("#count").textContent = rows.size ? `${done} of ${rows.size} done` : "";
-  $("#empty").hidden = !isSynced || rows.size > 0;
 }
 
 function setStatus(kind, text) {
@@ -280,7 +263,7 @@ function setStatus(kind, text) {
 }
 
 function describe(rejection) {
-  if (rejection.status === 401 && !hasToken) return "This cluster needs a token. Enter one below, or sign in.";
+  if (rejection.status === 401 && !identity) return "This cluster needs a token. Enter one below, or sign in.";
   return `The node responds with ${rejection.status}: ${rejection.message}.`;
 }
 
