@@ -132,7 +132,7 @@ install_packages() {
     # shellcheck disable=SC2206 # a tool may need several packages
     [[ -n "$(command -v "${need%%:*}")" ]] || missing+=(${need#*:})
   done
-  /usr/bin/python3 -c 'import requests, redis' 2>/dev/null || missing+=(python3-requests python3-redis)
+  /usr/bin/python3 -c 'import redis' 2>/dev/null || missing+=(python3-redis)
   ((${#missing[@]} > 0)) || return 0
   echo "installing ${missing[*]}"
   apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
@@ -201,6 +201,7 @@ ci() {
   stage test env SKIPPED= FULL=1 make test
   in_background ci_background # real processes leave a third of the CPU time
   stage process-tests scripts/check/test.sh process -skip '^TestKilledNodeLosesNoWrite$' # make test has run that one
+  stage python requiring micromamba make python-test
   stage clients scripts/check/test.sh clients
   stage large-pages env PAGE_SIZES=16384 scripts/check/test.sh pages -short # as on a Mac; nightly adds 64 KiB
   stage golden-files go run ./scripts/golden check

@@ -31,6 +31,14 @@ var languages = []language{
 		}
 		return []string{"node", "testdata/driver.mjs"}
 	}},
+	{"python", func(t *testing.T) []string {
+		t.Helper()
+		return python(t, oldestPython, "tests.driver", "blocking")
+	}},
+	{"python-asyncio", func(t *testing.T) []string {
+		t.Helper()
+		return python(t, newestPython, "tests.driver", "asyncio")
+	}},
 }
 
 // forEachLanguage runs a scenario with each client.

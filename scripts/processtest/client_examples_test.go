@@ -120,15 +120,7 @@ type exampleLanguage struct {
 }
 
 func exampleLanguages() []exampleLanguage {
-	python := "python3"
-	if exec.Command(python, "-c", "import requests").Run() != nil {
-		python = "/usr/bin/python3" // Debian's packages are for this one
-	}
-
 	return []exampleLanguage{
-		{"python", "example.py", []string{python}, []string{python, "-c", "import requests"}, []string{
-			"requests.Session()", `requests.Session(); import os; http.headers["Authorization"] = os.environ["BEARER"]`,
-		}},
 		{"java", "Holdfast.java", []string{"java"}, []string{"javac", "--version"}, []string{
 			".build(), BodyHandlers", `.header("Authorization", System.getenv("BEARER")).build(), BodyHandlers`,
 		}},
@@ -145,10 +137,7 @@ func (l exampleLanguage) secureEnvironment(t *testing.T, node *cluster.Member) [
 	t.Helper()
 	ca := filepath.Join(node.ClientCerts, "ca.crt")
 	token := startNodeShell(t, node).run(shownCommand{text: "holdfast token create --role admin --ttl 1h 2> /dev/null"})
-	variables := []string{
-		"BEARER=Bearer " + strings.TrimSpace(token), "CERTS=" + node.ClientCerts,
-		"REQUESTS_CA_BUNDLE=" + ca, "NODE_EXTRA_CA_CERTS=" + ca,
-	}
+	variables := []string{"BEARER=Bearer " + strings.TrimSpace(token), "CERTS=" + node.ClientCerts}
 
 	if l.name == "java" {
 		dir := t.TempDir()

@@ -1,0 +1,1 @@
+"""The source of both interfaces. After a change here, run generate.py to update ../_sync."""

@@ -1,0 +1,1 @@
+"""The blocking interface, which generate.py derives from ../_async."""
