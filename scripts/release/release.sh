@@ -15,7 +15,7 @@ resume="Commit the fix, and run make release again."
 
 # The files that users receive or that decide what they receive, as pathspecs. The Dockerfile names the version of Go.
 product=(cmd coordinator dataplane partition transport go.mod go.sum Dockerfile scripts/deploy scripts/release/dist scripts/release/{licenses,version}.sh
-  ':!*.md' ':!*_test.go' ':!*.test.[jt]s' ':!*/bench.js')
+  ':!*.md' ':!*_test.go' ':!*.test.[jt]s' ':!*/bench.js' ':!*/python/tests' ':!*/benchmark.py')
 
 uncommitted() {
   git status --porcelain --untracked-files=all

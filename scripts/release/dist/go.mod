@@ -3,6 +3,7 @@ module github.com/holdfast-io/holdfast/scripts/release/dist
 go 1.27.0
 
 require (
+	github.com/BurntSushi/toml v1.6.0
 	github.com/CycloneDX/cyclonedx-go v0.12.0
 	github.com/CycloneDX/cyclonedx-gomod v1.10.0
 	github.com/goreleaser/nfpm/v2 v2.46.3

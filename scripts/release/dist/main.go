@@ -1,5 +1,5 @@
-// Command dist builds the files of a release: archives, deb, rpm and npm packages, the Helm chart, SBOMs and checksums.
-// make dist runs it. Its output depends only on the sources, the commit's time and the version of Go.
+// Command dist builds the files of a release: archives, deb, rpm and npm packages, the wheel, the Helm chart, SBOMs and
+// checksums. make dist runs it. Its output depends only on the sources, the commit's time and the version of Go.
 package main
 
 import (
@@ -82,6 +82,9 @@ func run(root, described string) error {
 		return err
 	}
 	if err := create("holdfast_"+r.version+"_npm.tgz", r.writeNPMPackage); err != nil {
+		return err
+	}
+	if err := create(r.wheelStem()+"-py3-none-any.whl", r.writeWheel); err != nil {
 		return err
 	}
 	return create("SHA256SUMS", writeChecksums)

@@ -38,8 +38,8 @@ func TestChecksumsCoverAllFiles(t *testing.T) {
 	dir := filepath.Join(repository, "bin/dist")
 	checked := run(t, shell(`cd "$1"; sha256sum -c --strict SHA256SUMS | wc -l`, dir))
 	all := run(t, shell(`ls "$1" | grep -vc SHA256SUMS`, dir))
-	if checked != "12" || all != "12" {
-		t.Errorf("got %s checksums for %s files, want 12: three archives, three SBOMs, five packages, the chart", checked, all)
+	if checked != "13" || all != "13" {
+		t.Errorf("got %s checksums for %s files, want 13: three archives, three SBOMs, six packages, the chart", checked, all)
 	}
 }
 
