@@ -59,6 +59,7 @@ func (j lockedJob) finish(t *testing.T) int {
 
 func TestLockCommand(t *testing.T) {
 	t.Parallel()
+	plainOnly(t)
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
 	kv := newClient(t, client.Config{}, c.Nodes...)
 
