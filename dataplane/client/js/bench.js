@@ -20,15 +20,16 @@ const cases = {
     client: async () => (await store.get("bench/0")).text(),
   },
   put: {
-    calls: 200,
+    calls: 50,
     bare: async () => (await fetch(`${node}/v1/kv/bench%2F0`, { method: "PUT", body: value })).text(),
     client: () => store.put("bench/0", value),
   },
   "list of 1,000 keys": {
-    calls: 20,
+    calls: 10,
     async bare() {
       const keys = [];
-      for (const { key } of (await (await fetch(`${node}/v1/kv?prefix=bench%2F&values=true`)).json()).items) keys.push(key);
+      const page = await (await fetch(`${node}/v1/kv?prefix=bench%2F&values=true`)).json();
+      for (const { key } of page.items) keys.push(key);
     },
     async client() {
       const keys = [];

@@ -625,7 +625,8 @@ class Attempt {
     // Nodes never redirect. With redirect and window set like this, fetch does not copy the body just in case.
     const { signal } = this.#controller;
     /** @type {RequestInit} */
-    const request = { method, headers, body, signal, cache: "no-store", redirect: "error", window: null };
+    const request = { method, headers, body, signal, redirect: "error", window: null };
+    if (!IS_NODE) request.cache = "no-store"; // Node.js has no cache, and would only add headers
     const response = await this.#within(timeout, fetch(this.#node + target, request));
 
     // A proxy's own response says nothing about the key or the write, except that a body is too large.
