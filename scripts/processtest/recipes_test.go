@@ -105,7 +105,7 @@ func TestTransferAndIndexRecipesUnderContention(t *testing.T) {
 	t.Parallel()
 	worker := startWorker(t, start(t, cluster.Options{Nodes: 3, Partitions: 16}).Nodes[0])
 	worker.want("holdfast put accounts/ada 100")
-	worker.want("(for i in {1..5}; do transfer ada bob 30 & done; wait) | grep -c insufficient", "2")
+	worker.want("(for i in {1..5}; do transfer ada bob 30 || echo \"code $?\" & done; wait) | grep -c 'code 3'", "2")
 	worker.want(`echo $(holdfast get accounts/ada) $(holdfast get accounts/bob)`, "10 90")
 	worker.want(`(for i in {1..5}; do register $i ada@example.com & done; wait) | grep -o '"succeeded":true'`, `"succeeded":true`)
 	worker.want(`[[ $(holdfast list --prefix users/) == users/$(holdfast get emails/ada@example.com) ]] && echo unique`, "unique")
