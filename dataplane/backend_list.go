@@ -1,7 +1,6 @@
 package dataplane
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -106,35 +105,51 @@ func (r *router) DeleteExpired(ctx context.Context, keys [][]byte) error {
 		return errNotReady
 	}
 
+	// The primary gives up a little earlier, so that its reason still arrives.
 	deadline, _ := ctx.Deadline()
+	timeout := time.Until(deadline) * 3 / 4
+
 	results := make(chan error, len(keys))
 	for _, key := range keys {
 		c := &m.Partitions[partition.Of(key, len(m.Partitions))]
+		if len(c.Replicas) < c.MinInSync {
+			results <- fmt.Errorf("%w, because %s has too few in-sync replicas", listing.ErrCannotExpire, c.ID)
+			continue
+		}
+
 		read := replica.Operation{
 			Action:       replica.Get,
 			Partition:    c.ID,
 			Epoch:        c.Epoch,
-			Deadline:     r.Now().Add(time.Until(deadline)),
+			Deadline:     r.Now().Add(timeout),
 			Key:          key,
 			MaxValueSize: request.SizeOnly,
 		}
 		r.Send(c.Primary, read, func(resp replica.Response, delivery routing.Delivery) {
-			var err error
-			if delivery != routing.Replied || (resp.Outcome != replica.Found && resp.Outcome != replica.NotFound) {
-				err = fmt.Errorf("%s has not deleted an expired value", c.ID)
+			switch hasReplied := delivery == routing.Replied; {
+			case hasReplied && (resp.Outcome == replica.Found || resp.Outcome == replica.NotFound):
+				results <- nil
+			case hasReplied && resp.IsLocked:
+				results <- fmt.Errorf("%w, because a transaction has locked its key", listing.ErrCannotExpire)
+			default:
+				results <- errExpiryLate
 			}
-			results <- err
 		})
 	}
 
+	// A failure that may pass takes precedence, so that the caller tries again.
 	var failure error
 	for range keys {
 		select {
 		case err := <-results:
-			failure = cmp.Or(failure, err)
+			if failure == nil || errors.Is(err, errExpiryLate) {
+				failure = err
+			}
 		case <-ctx.Done():
-			return errors.New("the deletion of an expired value has not committed")
+			return errExpiryLate
 		}
 	}
 	return failure
 }
+
+var errExpiryLate = errors.New("the deletion of an expired value has not committed in time")

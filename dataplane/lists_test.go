@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -391,6 +392,26 @@ func TestListOmitsValueThatHasJustExpired(t *testing.T) {
 			if page := c.list(at, ""); len(page.Items) > 0 {
 				t.Errorf("got %+v at %s, want no key", page, at)
 			}
+		}
+	})
+}
+
+// A commit that is merely slow is no reason to show the value, even without a snapshot.
+func TestListWaitsForSlowExpiry(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		c.do("n1", http.MethodPut, "session?ttl=2s", nil)
+		primary := c.node("n1").backend.Map().Partitions[0].Primary
+		<-time.After(2*time.Second - time.Millisecond)
+
+		// The hold of a backup stops the commits, and is never resumed.
+		stall := &hold.Request{ID: 1, Partitions: []partition.ID{0}, RoundTrip: time.Second}
+		c.node(primary).replicas.executors.Hold(stall)
+		<-time.After(time.Millisecond)
+
+		if page := c.list(primary, "consistency=per_key"); len(page.Items) > 0 {
+			t.Errorf("got %+v, want no key", page)
 		}
 	})
 }

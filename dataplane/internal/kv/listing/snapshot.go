@@ -28,7 +28,8 @@ type Reader interface {
 	// Hold pauses the writes to some keys at a moment after the call, and returns the offsets and the committed
 	// transactions of that moment.
 	Hold(keys keyrange.Set) (*Cut, error)
-	// DeleteExpired makes the primaries delete those of the keys that have expired, and waits for the commits.
+	// DeleteExpired makes the primaries delete those of the keys that have expired, and waits for the commits. Its
+	// error wraps ErrCannotExpire if another attempt would fail too.
 	DeleteExpired(keys [][]byte) error
 	// Sleep waits, and returns false if the request has timed out.
 	Sleep(d time.Duration) bool
@@ -40,6 +41,9 @@ type Reader interface {
 
 // ErrNoSnapshot means that the request has timed out, although a list that is no snapshot might have succeeded.
 var ErrNoSnapshot = errors.New("no snapshot was possible in time")
+
+// ErrCannotExpire means that an expired value is locked, or that its partition has too few replicas to commit.
+var ErrCannotExpire = errors.New("an expired value cannot be deleted")
 
 const (
 	// lockPatience is how long a page waits for locks to end before it pauses writers.
@@ -86,10 +90,13 @@ func ReadPage(r Reader, q *Query, partitions int) (Page, error) {
 			for _, key := range overdue {
 				settled[string(key)] = true
 			}
-		case !q.IsSnapshot: // a walk over the keys must not stop at a partition that cannot commit
+		case !q.IsSnapshot && errors.Is(err, ErrCannotExpire): // a walk over the keys must not stop there
 			return s.read()
-		case !r.Sleep(maxBackoff):
-			return Page{}, fmt.Errorf("%w: %w", ErrNoSnapshot, err)
+		case r.TimeLeft() < 2*maxBackoff || !r.Sleep(maxBackoff): // a read that times out would hide the reason
+			if errors.Is(err, ErrCannotExpire) {
+				err = fmt.Errorf("%w: %w", ErrNoSnapshot, err)
+			}
+			return Page{}, err
 		}
 	}
 }
