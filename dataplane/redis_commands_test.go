@@ -155,9 +155,11 @@ func TestRedisSharesValuesWithHTTP(t *testing.T) {
 		const hashType = "application/vnd.holdfast.hash+json"
 		for _, test := range []struct{ body, script, want string }{
 			{`{ "a": "base64:eA==" }`, "HGET k a -> \"x\"\n HSET k a <é\"> b \xff -> :1", `{"a":"<é\">","b":"base64:/w=="}`},
-			{`{"a":1}`, "HSET k b 1 -> -UNSUPPORTED the value has the content type of a hash, but...", `{"a":1}`},
-			{`{"a":"","a":""}`, "HDEL k a -> -UNSUPPORTED the value has the content type of a hash, but...", `{"a":"","a":""}`},
-			{`1`, "INCR k -> -WRONGTYPE ...", `1`},
+			{`{"a":"1"}`, "INCR k -> -WRONGTYPE ...", `{"a":"1"}`},
+
+			// HTTP rejects these bodies, so the hash stays usable.
+			{`{"a":1}`, "HSET k b 2 -> :1", `{"a":"1","b":"2"}`},
+			{`{"a":"","a":""}`, "HDEL k a -> :1", `{"b":"2"}`},
 		} {
 			send(http.MethodPut, test.body, http.Header{"Content-Type": {hashType}})
 			c.runRedis(conn, test.script)

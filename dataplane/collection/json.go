@@ -24,7 +24,7 @@ type MalformedError struct{ Type Type }
 // Error implements error.
 func (e *MalformedError) Error() string {
 	return fmt.Sprintf("the value has the content type of a %s, but is not a JSON %s; replace or delete it",
-		e.Type.Noun(), types[e.Type].shape)
+		e.Type.Noun(), e.Type.Shape())
 }
 
 // Decode parses a value, which may consist of arbitrary bytes, as a collection. The collection retains data but never

@@ -197,6 +197,11 @@ func (req *batchRequest) checkOperation(s *httpaccess.Session, op *replica.Opera
 	if op.Action == replica.Remember && req.restoreID == "" {
 		return badOperation.with("only a restore may send the op remember. Nothing was applied")
 	}
+	if req.restoreID == "" { // a backup may contain the malformed collections that releases up to 0.8.0 accepted
+		if err := checkCollection(op.Format, op.Value); err != nil {
+			return badFormat.withf("%v. Nothing was applied", err)
+		}
+	}
 	if int64(op.BodySize()) > req.gateway.limits.MaxValueBytes {
 		return valueTooLarge
 	}

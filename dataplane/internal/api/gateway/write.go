@@ -144,6 +144,9 @@ func (req *writeRequest) readValue() *problem {
 		return p
 	}
 	req.op.Value = req.body.bytes
+	if err := checkCollection(req.op.Format, req.op.Value); err != nil {
+		return badFormat.withf("%v. Nothing was applied", err)
+	}
 	return req.authorize() // readBody has renewed the permissions if the body was slow
 }
 
