@@ -3,8 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
 type deleteCommand struct {
@@ -38,8 +40,21 @@ func (c *deleteCommand) Run(ctx context.Context, t *terminal, kv *client.Client)
 	route := explainWrite(deleted.Info)
 	if !deleted.Existed {
 		route = explainRead(deleted.Info) + "\nthe key did not exist"
+		suggestPrefix(t, c.Key)
 	}
 	return c.printWrite(t, out, route)
+}
+
+// suggestPrefix points to --prefix if an absent key looks like a folder or a pattern. It does not list the keys, because
+// the caller may lack the permission, and a list depends on every partition.
+func suggestPrefix(t *terminal, key string) {
+	prefix := strings.TrimSuffix(key, "*")
+	isFolder := strings.HasSuffix(key, "/") || strings.HasSuffix(key, ":")
+	if prefix == "" || (!isFolder && !looksLikePattern(key)) {
+		return
+	}
+	fmt.Fprintf(t.err, "Only a key with exactly the name %q is deleted. To delete all keys that begin with %q, run: "+
+		"holdfast delete --prefix=%s\n", key, prefix, safeText(shellword.Quote(prefix)))
 }
 
 // previewedKeys is how many of the keys are shown before they are deleted.

@@ -258,3 +258,22 @@ func TestGetToFullDisk(t *testing.T) {
 		}
 	})
 }
+
+func TestDeleteOfFolderPointsToPrefix(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newFakeKVNode(t)
+		for key, want := range map[string]string{
+			"jobs/": "holdfast delete --prefix=jobs/\n", "cart:": "holdfast delete --prefix=cart:\n",
+			"my jobs/*": "holdfast delete --prefix='my jobs/'\n", "jobs": "", "*": "",
+		} {
+			code, _, errOut := execute(t, "", "delete", key, "--server", s.URL)
+			if code != exitOK {
+				t.Errorf("%s: got exit code %d, want 0", key, code)
+			}
+			if _, got, _ := strings.Cut(errOut, "run: "); got != want {
+				t.Errorf("%s: got %q, want the command %q", key, errOut, want)
+			}
+		}
+	})
+}
