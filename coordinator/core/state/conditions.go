@@ -291,14 +291,21 @@ func (l *eventLog) end(m *partition.Map, e ConditionEnd) {
 	if e.Kind.IsFinding() {
 		text += ": " + c.Text
 	}
-	l.add(Event{
+	event := Event{
 		Kind:       description.kind,
 		Subject:    c.Subject,
 		Nodes:      nodeNamed(m, c.Subject),
 		Partitions: c.Partitions,
 		Text:       text,
 		Took:       l.since(c.Since) - e.Ago,
-	})
+	}
+
+	// The leader reports an end only after a quiet time of up to 10 minutes, which the event's time must not include.
+	if m.ClusterVersion >= partition.ClusterVersion6 {
+		ago := min(max(0, e.Ago), l.since(c.Since))
+		event.Time = l.Now - access.Time(ago.Milliseconds())
+	}
+	l.add(event)
 }
 
 // forget ends a condition without an event. It returns false if there was none.

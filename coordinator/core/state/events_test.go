@@ -182,6 +182,26 @@ func TestEventsOfOperators(t *testing.T) {
 	s.wantEvents(elected)
 }
 
+func TestEndOfFindingIsDatedByItsEnd(t *testing.T) {
+	t.Parallel()
+	const began, reported = 100_000, 190_000
+	for version, want := range map[partition.ClusterVersion]access.Time{
+		partition.ClusterVersion5: reported, // as release 0.8.0 applies the command
+		partition.ClusterVersion6: reported - 60_000,
+	} {
+		m := New()
+		settings := partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}
+		m.ApplyAt(1, began, CreateCluster{ClusterID: "c", Application: "holdfast", Settings: settings, ClusterVersion: version})
+		m.ApplyAt(2, began, RecordEvents{Begun: []Condition{{Kind: FindingWarning, Subject: "requests-fail", Text: "Requests fail"}}})
+		m.ApplyAt(3, reported, RecordEvents{Ended: []ConditionEnd{{Kind: FindingWarning, Subject: "requests-fail", Ago: time.Minute}}})
+
+		events := m.Events()
+		if end := events[len(events)-1]; end.Time != want || end.Took != 30*time.Second {
+			t.Errorf("cluster version %d: got %+v, want the time %d and a duration of 30s", version, end, want)
+		}
+	}
+}
+
 func TestEventsAreLimited(t *testing.T) {
 	t.Parallel()
 	s := newEventFixture(t, 1)
