@@ -109,11 +109,11 @@ func (c *Coordinator) addMaintenanceGauges() {
 
 	const millisPerSecond = 1000
 	m.Gauge("backup_overdue", "1 while the scheduled backup is overdue.",
-		func() float64 { return boolValue(c.Map().IsBackupOverdue(c.clock.Now())) })
+		func() float64 { return boolValue(c.hasLeader() && c.Map().IsBackupOverdue(c.clock.Now())) })
 	m.Gauge("backup_last_timestamp_seconds", "Point in time of the last scheduled backup; 0 before the first.",
 		func() float64 { return float64(c.Map().Backups.Last.Time) / millisPerSecond })
 	m.Gauge("backup_behind", "1 while the next change file of the continuous backup is overdue.",
-		func() float64 { return boolValue(c.Map().IsContinuousBackupBehind(c.clock.Now())) })
+		func() float64 { return boolValue(c.hasLeader() && c.Map().IsContinuousBackupBehind(c.clock.Now())) })
 	m.Gauge("backup_gap", "1 during a gap in the continuous backup, and for 10 minutes after it.",
 		func() float64 {
 			const shownFor = 10 * time.Minute // a small cluster may end a gap between two scrapes
@@ -138,9 +138,13 @@ func (c *Coordinator) addStandbyGauges() {
 	c.metrics.Gauge("standby_behind", "1 while a standby is behind, or is loading a base backup for long.",
 		func() float64 {
 			m := c.Map()
-			return boolValue(m.IsStandby() && m.Standby.IsBehind(c.clock.Now()))
+			return boolValue(c.hasLeader() && m.IsStandby() && m.Standby.IsBehind(c.clock.Now()))
 		})
 }
+
+// hasLeader reports whether the nodes can record their backups. They keep making them without a leader, so an old
+// record then proves no delay.
+func (c *Coordinator) hasLeader() bool { return c.member.Leader() != "" }
 
 // remainingMap returns a copy of the map without the nodes that were replaced, whose alerts would otherwise never end.
 func (c *Coordinator) remainingMap() *partition.Map {

@@ -23,4 +23,11 @@ func TestAgesOfBackupsIgnoreWrongClock(t *testing.T) {
 	if got, want := windowText(s), "newest recovery point 5s ago"; !strings.Contains(got, want) {
 		t.Errorf("got %q, want %q in it", got, want)
 	}
+
+	s.Backups.IsStale = true
+	for _, got := range []string{backupsText(s), windowText(s)} {
+		if strings.Contains(got, " ago") || !strings.Contains(got, "unknown") {
+			t.Errorf("without coordinators: got %q, want an unknown age", got)
+		}
+	}
 }

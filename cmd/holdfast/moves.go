@@ -117,12 +117,15 @@ func printMoves(t *terminal, moves *mapjson.Moves) error {
 	}
 
 	limits := moves.Rebalance
-	paused := ""
-	if limits.Paused {
-		paused = " New moves are paused: run holdfast moves resume to continue."
+	waiting := ""
+	switch {
+	case limits.Paused:
+		waiting = " New moves are paused: run holdfast moves resume to continue."
+	case moves.IsThrottled:
+		waiting = " Further moves wait for the throttle."
 	}
 	_, err := fmt.Fprintf(t.out, "%s in progress.%s Limits: %d moves at a time, %d for each node, %s.\n",
-		plural(len(moves.Moves), "move", "moves"), paused,
+		plural(len(moves.Moves), "move", "moves"), waiting,
 		limits.MaxConcurrentMoves, limits.MaxConcurrentMovesPerNode, throttleText(limits.Throttle))
 	return err
 }

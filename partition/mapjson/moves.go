@@ -43,6 +43,8 @@ type Moves struct {
 	Version   uint64                      `json:"version"`
 	Rebalance partition.RebalanceSettings `json:"rebalance"`
 	Moves     []Move                      `json:"moves"`
+	// IsThrottled means that planned moves wait for the throttle. Only the leader knows that.
+	IsThrottled bool `json:"throttled,omitempty"`
 	// NoSpace lists the live nodes that lack the disk space for a replica of average size.
 	NoSpace []partition.NodeID `json:"no_space,omitempty"`
 	// Unplaced lists the partitions that need a new replica but fit on no node. Only the leader knows them.

@@ -13,6 +13,7 @@ type moveLimits struct {
 	remaining   int                          // the moves that may still begin in the cluster
 	movesOfNode map[partition.NodeID]float64 // the weight of the moves under way that each node takes part in
 	throttle    *moveThrottle
+	isThrottled bool // the throttle has held back a move that the other limits allow
 }
 
 // newMoveLimits counts the moves under way. A stuck move holds no slot, so that others begin in
@@ -80,16 +81,22 @@ func (l *moveLimits) tryBegin(move *partition.Move) bool {
 	if l.remaining <= 0 {
 		return false
 	}
-	for _, id := range l.busyNodes(move) {
-		exceedsLimit := l.movesOfNode[id]+l.weight(move) > float64(l.m.Rebalance.MaxConcurrentMovesPerNode)
-		if exceedsLimit || !l.throttle.allows(id) {
-			return false
-		}
+
+	nodes := l.busyNodes(move)
+	exceedsLimit := func(id partition.NodeID) bool {
+		return l.movesOfNode[id]+l.weight(move) > float64(l.m.Rebalance.MaxConcurrentMovesPerNode)
+	}
+	if slices.ContainsFunc(nodes, exceedsLimit) {
+		return false
+	}
+	if slices.ContainsFunc(nodes, func(id partition.NodeID) bool { return !l.throttle.allows(id) }) {
+		l.isThrottled = true
+		return false
 	}
 
 	l.remaining--
 	l.countMove(move)
-	for _, id := range l.busyNodes(move) {
+	for _, id := range nodes {
 		l.throttle.charge(id, l.weight(move))
 	}
 	return true

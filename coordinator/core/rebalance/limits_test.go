@@ -62,6 +62,34 @@ func TestMovesAreThrottled(t *testing.T) {
 	}
 }
 
+func TestPlanStateSaysWhenMovesWaitForThrottle(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t, 3, threeReplicas(64))
+	isThrottledWith := func(throttle int64, isPaused bool) bool {
+		r := partition.DefaultRebalance
+		r.Throttle = throttle
+		r.Paused = isPaused
+		w.apply(state.SetRebalance{Change: r.AsChange()})
+		w.run(3 * time.Second)
+		return w.r.PlanState(w.now, w.m.Map(), w.health).IsThrottled
+	}
+	w.r.idleness.busyUntil = w.now + time.Hour // an idle cluster has no throttle
+
+	if isThrottledWith(64<<10, false) {
+		t.Error("a balanced cluster is throttled")
+	}
+	w.join(4)
+	if !isThrottledWith(64<<10, false) {
+		t.Error("the moves to a new node are not throttled at 64 KiB/s")
+	}
+	if isThrottledWith(64<<10, true) {
+		t.Error("paused moves are throttled")
+	}
+	if isThrottledWith(0, false) {
+		t.Error("moves are throttled without a limit")
+	}
+}
+
 // A debt is paid off at the new throttle, not at the one at which it was made.
 func TestNewThrottleAppliesAtOnce(t *testing.T) {
 	t.Parallel()

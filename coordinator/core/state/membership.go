@@ -32,7 +32,7 @@ func (t *txn) setMembership(c SetMembership) error {
 	}
 
 	// Too few other active nodes prevent a node from leaving, but never from becoming active.
-	if err := t.checkRemainingNodes(c.Node); c.Membership != partition.Active && err != nil {
+	if err := CheckRemainingNodes(t.old, c.Node); c.Membership != partition.Active && err != nil {
 		return fmt.Errorf("set node %q to %v: %w", c.Node, c.Membership, err)
 	}
 
@@ -67,16 +67,16 @@ func checkMembershipCondition(c SetMembership, n *partition.Node) error {
 	return nil
 }
 
-// checkRemainingNodes returns an error if there are fewer other active nodes than replicas of each partition.
-func (t *txn) checkRemainingNodes(id partition.NodeID) error {
+// CheckRemainingNodes returns an error if there are fewer other active nodes than replicas of each partition.
+func CheckRemainingNodes(m *partition.Map, id partition.NodeID) error {
 	remaining := 0
-	for i := range t.old.Nodes {
-		if n := &t.old.Nodes[i]; n.Membership == partition.Active && n.ID != id {
+	for i := range m.Nodes {
+		if n := &m.Nodes[i]; n.Membership == partition.Active && n.ID != id {
 			remaining++
 		}
 	}
 
-	if want := t.old.Settings.ReplicationFactor; remaining < want {
+	if want := m.Settings.ReplicationFactor; remaining < want {
 		return fmt.Errorf("%w: %d for %d replicas of each partition; start another node first",
 			ErrTooFewNodes, remaining, want)
 	}

@@ -36,6 +36,7 @@ func (s *Server) getMoves(w http.ResponseWriter, _ *http.Request) { writeJSON(w,
 func (s *Server) moves(m *partition.Map) mapjson.Moves {
 	moves := mapjson.MovesOf(m, s.learnerProgress)
 	planState := s.Rebalancer.PlanState()
+	moves.IsThrottled = planState.IsThrottled
 	moves.NoSpace = planState.NoSpace
 	moves.Unplaced = planState.Unplaced
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 const (
@@ -163,6 +164,27 @@ func (s *trafficSums) add(node partition.NodeID, report *status.NodeTraffic, arr
 	s.cursors[node] = cursor
 	s.firstSlot = min(s.firstSlot, cursor.shift) // shift is the slot of the node's step 0
 	return true
+}
+
+// removedNodes returns the nodes that the events of the last hour mention, but that no poller asks any more.
+func removedNodes(m *partition.Map, events mapjson.Events, now time.Time) (removed []partition.NodeID) {
+	isListed := map[partition.NodeID]bool{}
+	for _, n := range m.RemainingNodes() {
+		isListed[n.ID] = true
+	}
+
+	for i := range events.Events {
+		e := &events.Events[i]
+		id := partition.NodeID(e.Subject)
+		isRecent := now.Sub(e.Time) < status.TrafficSteps*status.TrafficStep
+		wasInMap := slices.Contains(e.Nodes, id) // unlike a process that was rejected
+		if e.Kind == "node" && isRecent && wasInMap && !isListed[id] {
+			isListed[id] = true
+			removed = append(removed, id)
+		}
+	}
+	slices.SortFunc(removed, compareNodes)
+	return removed
 }
 
 // appendSlot appends a slot. c is nil if the slot has no requests, and isKnown is false if no known node ran then.

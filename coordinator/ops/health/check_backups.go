@@ -42,6 +42,10 @@ func checkSchedule(v *view) findings {
 		f.Detail = fmt.Sprintf("The last backup is %s, from %s.", b.Last.Name, v.clusterAgo(b.Last.Time))
 	}
 
+	if b.IsStale {
+		f.Detail += " Later attempts are unknown until the coordinators record them."
+	}
+
 	if attempt := v.Map.Backups; attempt.Failure != "" {
 		f.Code = backupFailedCode
 		f.Title = "The scheduled backup fails."
@@ -91,6 +95,9 @@ func checkChangeFiles(v *view) findings {
 	}
 	if !c.NewestPoint.IsZero() {
 		f.Detail = fmt.Sprintf("Its newest recovery point is from %s.", v.clusterAgo(c.NewestPoint))
+	}
+	if v.Backups.IsStale {
+		f.Detail += " Later attempts are unknown until the coordinators record them."
 	}
 	if attempt.Failure != "" {
 		f.Detail += sentence(fmt.Sprintf(" Node %s reports: %s", attempt.FailedNode, attempt.Failure))
@@ -144,6 +151,9 @@ func checkStandby(v *view) findings {
 	s := &v.Map.Standby
 	detail := fmt.Sprintf("It has the writes of cluster %s up to %s.",
 		s.Source.ClusterID, v.clusterAgo(s.Progress.Point.UTC()))
+	if v.Standby.IsStale {
+		detail += " Later progress is unknown until the coordinators record it."
+	}
 	if !s.Progress.Point.IsSet() {
 		detail = fmt.Sprintf("So far it has loaded %s.", plural(s.Progress.Partitions, "partition", "partitions"))
 	}

@@ -777,6 +777,72 @@ func TestServedLeavesOutWhatFails(t *testing.T) {
 	}
 }
 
+// In every scene, the conditions of the partitions agree with the counts.
+func TestImpairedPartitionsAddUpToServed(t *testing.T) {
+	t.Parallel()
+	seen := map[status.PartitionCondition]bool{}
+	for name, test := range findingCases {
+		s := healthyScene()
+		test.change(s)
+		d := diagnose(&s.facts)
+
+		counts := map[status.PartitionCondition]int{}
+		for _, group := range d.Impaired {
+			counts[group.Condition] += len(group.Partitions)
+			seen[group.Condition] = true
+		}
+		readable := d.Served.Partitions - counts[status.Unavailable]
+		if readable != d.Served.Readable || readable-counts[status.ReadOnly] != d.Served.Writable {
+			t.Errorf("%s: got %+v, which contradicts %+v", name, d.Impaired, d.Served)
+		}
+		isClosed := slices.ContainsFunc(d.Findings, func(f status.Finding) bool {
+			return f.Code == "closed" || f.Code == "restoring" || strings.HasPrefix(f.Code, "standby")
+		})
+		if d.Served.IsClosed != isClosed {
+			t.Errorf("%s: got closed %v, want %v", name, d.Served.IsClosed, isClosed)
+		}
+	}
+	if len(seen) != 4 {
+		t.Errorf("got the conditions %v, want all four", seen)
+	}
+}
+
+func TestNothingIsOverdueWithoutCoordinators(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"backup overdue", "changes behind", "standby behind"} {
+		s := healthyScene()
+		findingCases[name].change(s)
+		s.killCoordinators()
+		d := diagnose(&s.facts)
+
+		for _, f := range d.Findings {
+			if f.Severity != status.Info && f.Code != "no-leader" {
+				t.Errorf("%s: got the finding %s, want only no-leader", name, f.Code)
+			}
+		}
+		if isStale := (d.Backups != nil && d.Backups.IsStale) || (d.Standby != nil && d.Standby.IsStale); !isStale {
+			t.Errorf("%s: got %+v and %+v, want one that is stale", name, d.Backups, d.Standby)
+		}
+	}
+}
+
+func TestStatusSaysWhyDrainIsBlocked(t *testing.T) {
+	t.Parallel()
+	for want, change := range map[string]func(*scene){
+		"":                     func(*scene) {},
+		"Too few active nodes": func(s *scene) { s.m.Nodes[3].Membership = partition.Draining },
+		"No coordinator leads": (*scene).killCoordinators,
+		"The map is frozen":    func(s *scene) { s.leader.FrozenMap = &FrozenMap{} },
+	} {
+		s := healthyScene()
+		change(s)
+		d := diagnose(&s.facts)
+		if got := d.CommandsBlocked + d.Nodes[0].DrainBlocked; !strings.HasPrefix(got, want) || (got == "") != (want == "") {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 // Setting min-in-sync to a number would stop it from following the replication factor.
 func TestSingleReplicaAdviceLetsMinInSyncFollow(t *testing.T) {
 	t.Parallel()

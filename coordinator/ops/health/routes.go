@@ -1,6 +1,7 @@
 package health
 
 import (
+	"context"
 	"net/http"
 	"strconv"
 	"strings"
@@ -66,9 +67,12 @@ func (g *Gatherer) mergingHandler(part string, merge func(*gatheredParts, *http.
 	}
 }
 
-func (g *Gatherer) trafficResponse(parts *gatheredParts, _ *http.Request) any {
+func (g *Gatherer) trafficResponse(parts *gatheredParts, r *http.Request) any {
+	_ = g.updateEvents(r.Context()) // the older copy is used then
 	now := time.Now()
-	return g.traffic.merge(parts, now, now.Sub(g.createdAt))
+	traffic := g.traffic.merge(parts, now, now.Sub(g.createdAt))
+	traffic.RemovedNodes = removedNodes(parts.Map, g.events.all(), now.Add(-g.config.Clock.Offset()))
+	return traffic
 }
 
 func loadResponse(parts *gatheredParts, _ *http.Request) any { return mergeLoad(parts) }
@@ -87,16 +91,23 @@ func (g *Gatherer) getEvents(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	local, current, err := g.pollCoordinators()
-	if err != nil {
+	if err := g.updateEvents(r.Context()); err != nil {
 		writeUnavailable(w, err)
 		return
 	}
-
-	current.wait(r.Context(), fullTimeout)
-	g.mergeCoordinatorReports(local) // this updates g.events
 	events := g.events.all().Filter(filter)
 	writeJSON(w, r, events.HidePrefixes(g.config.Authorizer.Session(r).MayList))
+}
+
+// updateEvents adds the coordinators' new events to g.events.
+func (g *Gatherer) updateEvents(ctx context.Context) error {
+	local, current, err := g.pollCoordinators()
+	if err != nil {
+		return err
+	}
+	current.wait(ctx, fullTimeout)
+	g.mergeCoordinatorReports(local)
+	return nil
 }
 
 func (g *Gatherer) getCoordinatorReport(w http.ResponseWriter, r *http.Request) {

@@ -175,3 +175,16 @@ func TestTrafficKeepsNoStepsOfTheFuture(t *testing.T) {
 		t.Errorf("got %d slots, want none: they would never be dropped", len(s.slots))
 	}
 }
+
+func TestRemovedNodesAreNamedForAnHour(t *testing.T) {
+	t.Parallel()
+	s := healthyScene()
+	for node, age := range map[partition.NodeID]time.Duration{"n1": time.Minute, "n5": 59 * time.Minute, "n6": 61 * time.Minute} {
+		s.happened(age, mapjson.Event{Kind: "node", Subject: string(node), Nodes: []partition.NodeID{node}})
+	}
+	s.happened(time.Minute, mapjson.Event{Kind: "node", Subject: "rejected"})
+
+	if got := removedNodes(s.m, s.events, s.now); !slices.Equal(got, []partition.NodeID{"n5"}) {
+		t.Errorf("got the removed nodes %v, want n5", got)
+	}
+}

@@ -2,6 +2,7 @@ package health
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"net"
 	"slices"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/fvbommel/sortorder"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -82,8 +84,8 @@ const (
 )
 
 // isDown reports whether a node in this state serves nothing, as far as a server knows.
-func isDown(state string) bool {
-	return state == stateUnreachable || state == stateSuspected
+func isDown(nodeState string) bool {
+	return nodeState == stateUnreachable || nodeState == stateSuspected
 }
 
 // view combines the facts into one picture of the cluster, which the checks read and never modify.
@@ -117,6 +119,7 @@ func newView(f *facts) *view {
 
 	v.fillCluster()
 	v.fillNodes()
+	v.fillBlockedCommands()
 	v.fillMoves()
 	v.fillWaitingStarts()
 	v.fillBackups()
@@ -157,6 +160,7 @@ func (v *view) fillCluster() {
 		if v.report.ID == cluster.Leader && v.report.isFromLeader() {
 			cluster.Coordinators = v.report.Cluster.Coordinators
 			v.PlannedMoves = v.report.PlannedMoves
+			v.AreMovesThrottled = v.report.Moves.IsThrottled
 		} else {
 			cluster.Coordinators = withNonvoters(cluster.Coordinators, v.report.Cluster.Coordinators)
 		}
@@ -228,6 +232,23 @@ func (v *view) fillNodes() {
 	}
 }
 
+// fillBlockedCommands predicts which commands for nodes and moves the coordinators would reject.
+func (v *view) fillBlockedCommands() {
+	switch {
+	case !v.hasLeader():
+		v.CommandsBlocked = "No coordinator leads."
+	case v.report.FrozenMap != nil:
+		v.CommandsBlocked = "The map is frozen until `holdfast recover map`."
+	}
+
+	for _, n := range v.nodes {
+		if state.CheckRemainingNodes(v.Map, n.ID) != nil {
+			n.DrainBlocked = fmt.Sprintf("Too few active nodes would remain for %s of each partition. "+
+				"Start another node first.", plural(v.Map.Settings.ReplicationFactor, "replica", "replicas"))
+		}
+	}
+}
+
 // fillMoves takes the moves from a coordinator if possible, because the map does not record their progress.
 func (v *view) fillMoves() {
 	moves := v.report.Moves.Moves
@@ -262,17 +283,22 @@ func (v *view) fillWaitingStarts() {
 	})
 }
 
+// fillBackups describes the backups and the standby. The nodes record their progress in the map, and keep working while
+// the map cannot change. An old record then proves no delay.
 func (v *view) fillBackups() {
 	m := v.Map
 	now := v.clusterTime()
+	isStale := !v.canChangeMap() || v.isBehind
 	if m.IsStandby() {
 		v.Standby = status.StandbyOf(&m.Standby, now)
 		v.Standby.Node = m.StandbyNode()
+		v.Standby.IsStale = isStale
+		v.Standby.IsBehind = v.Standby.IsBehind && !isStale
 	}
 
 	if m.Settings.Backup.IsSet() {
-		v.Backups = &status.Backups{Schedule: m.Settings.Backup, Node: m.BackupNode()}
-		v.Backups.IsOverdue = m.IsBackupOverdue(now) || v.staysOverdue(now)
+		v.Backups = &status.Backups{Schedule: m.Settings.Backup, Node: m.BackupNode(), IsStale: isStale}
+		v.Backups.IsOverdue = !isStale && (m.IsBackupOverdue(now) || v.staysOverdue(now))
 		if last := m.Backups.Last; last.Name != "" {
 			v.Backups.Last = &status.Backup{Name: last.Name, Time: time.UnixMilli(last.Time).UTC(), Bytes: last.Bytes}
 		}
@@ -293,7 +319,7 @@ func (v *view) fillBackups() {
 			NewestPoint: timeOf(max(c.Newest, c.WindowFrom)), // a base backup is a point too
 			GapFrom:     timeOf(c.GapFrom),
 			GapTo:       timeOf(c.GapTo),
-			IsBehind:    m.IsContinuousBackupBehind(now),
+			IsBehind:    !isStale && m.IsContinuousBackupBehind(now),
 		}
 	}
 }
@@ -312,7 +338,9 @@ func (v *view) countPartitions() {
 	served := &v.Served
 	served.Partitions = len(m.Partitions)
 	served.Replicas = len(m.Partitions) * m.Settings.ReplicationFactor
+	served.IsClosed = m.BlocksClients() || m.Settings.IsPassive
 
+	damaged := v.withoutIntactReplica()
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		if n := v.byID[c.Primary]; n != nil {
@@ -359,7 +387,55 @@ func (v *view) countPartitions() {
 		if !p.canWrite || p.inSync < m.Settings.ReplicationFactor {
 			v.underReplicated = append(v.underReplicated, p)
 		}
+
+		_, isDamaged := slices.BinarySearch(damaged, c.ID)
+		if condition, detail := v.conditionOf(p, needsFullDisk, isDamaged); condition != "" {
+			v.addImpaired(c.ID, condition, detail)
+		}
 	}
+
+	order := []status.PartitionCondition{status.Unavailable, status.ReadOnly, status.Damaged, status.UnderReplicated}
+	slices.SortStableFunc(v.Impaired, func(a, b status.ImpairedPartitions) int {
+		return slices.Index(order, a.Condition) - slices.Index(order, b.Condition)
+	})
+}
+
+// conditionOf puts what countPartitions has found into words. It returns "" for a healthy partition.
+func (v *view) conditionOf(
+	p underReplicatedPartition, needsFullDisk, isDamaged bool,
+) (condition status.PartitionCondition, detail string) {
+	factor := v.Map.Settings.ReplicationFactor
+	inSync := func() string { return fmt.Sprintf("%d of %d replicas in sync.", p.inSync, factor) }
+	const allFail = " Reads and writes fail."
+
+	switch {
+	case v.isBlocked(p.Configuration):
+		return status.Unavailable, "Its replica may lack writes or have wrong data, and waits for another one." + allFail
+	case p.Primary == "" || p.inSync == 0:
+		return status.Unavailable, "No live primary." + allFail
+	case !p.canRead:
+		return status.Unavailable, "An in-sync replica is down, and the coordinators cannot change the map." + allFail
+	case !p.canWrite && v.Cluster.Application == state.DataNodeApplication:
+		return status.ReadOnly, inSync() + " Writes fail, and lists and transactions can fail too."
+	case !p.canWrite:
+		return status.ReadOnly, inSync() + " Writes fail."
+	case needsFullDisk:
+		return status.ReadOnly, "It needs a replica whose disk is full. Writes fail."
+	case isDamaged:
+		return status.Damaged, "No replica is intact. Requests for the damaged keys fail."
+	case p.inSync < factor:
+		return status.UnderReplicated, inSync()
+	}
+	return "", ""
+}
+
+func (v *view) addImpaired(id partition.ID, condition status.PartitionCondition, detail string) {
+	i := slices.IndexFunc(v.Impaired, func(group status.ImpairedPartitions) bool { return group.Detail == detail })
+	if i < 0 {
+		i = len(v.Impaired)
+		v.Impaired = append(v.Impaired, status.ImpairedPartitions{Condition: condition, Detail: detail})
+	}
+	v.Impaired[i].Partitions = append(v.Impaired[i].Partitions, id)
 }
 
 // isBlocked reports whether a partition cannot serve although it has a running replica. That happens in three cases:

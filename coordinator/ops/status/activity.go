@@ -29,6 +29,9 @@ type Traffic struct {
 	WriteP99    []*float64 `json:"write_p99"`
 	// MissingNodes did not respond, so the newest steps lack the requests of their clients.
 	MissingNodes []partition.NodeID `json:"missing_nodes"`
+	// RemovedNodes were removed or replaced during the hour. Their steps are included only as far as the responding
+	// server had gathered them by then.
+	RemovedNodes []partition.NodeID `json:"removed_nodes,omitempty"`
 }
 
 const (

@@ -28,15 +28,20 @@ type Status struct {
 	Findings []Finding       `json:"findings"` // the worst comes first
 	Summary  string          `json:"summary"`  // empty if the cluster is degraded
 	Served   Served          `json:"served"`
-	Backups  *Backups        `json:"backups,omitempty"` // nil without a schedule
-	Standby  *Standby        `json:"standby,omitempty"` // nil unless the cluster is a standby
-	Nodes    []Node          `json:"nodes"`
+	// Impaired lists the partitions that are not healthy, the worst first.
+	Impaired []ImpairedPartitions `json:"impaired,omitempty"`
+	Backups  *Backups             `json:"backups,omitempty"` // nil without a schedule
+	Standby  *Standby             `json:"standby,omitempty"` // nil unless the cluster is a standby
+	Nodes    []Node               `json:"nodes"`
 	// WaitingStarts lists the node processes that may join only after an operator runs "holdfast recover node".
-	WaitingStarts []WaitingStart              `json:"waiting_starts"`
-	Rebalance     partition.RebalanceSettings `json:"rebalance"`
-	Moves         []Move                      `json:"moves"`
-	PlannedMoves  *int                        `json:"planned_moves,omitempty"` // only the leader knows them
-	LastEvent     uint64                      `json:"last_event"`
+	WaitingStarts     []WaitingStart              `json:"waiting_starts"`
+	Rebalance         partition.RebalanceSettings `json:"rebalance"`
+	Moves             []Move                      `json:"moves"`
+	PlannedMoves      *int                        `json:"planned_moves,omitempty"`   // only the leader knows them
+	AreMovesThrottled bool                        `json:"moves_throttled,omitempty"` // planned moves wait for the throttle
+	LastEvent         uint64                      `json:"last_event"`
+	// CommandsBlocked says why the coordinators would reject all commands for nodes and moves, or is "".
+	CommandsBlocked string `json:"commands_blocked,omitempty"`
 }
 
 // IsDegraded reports whether a finding is critical or a warning.
@@ -81,6 +86,26 @@ type Served struct {
 	Writable       int `json:"writable"`
 	Replicas       int `json:"replicas"`         // the number that the partitions should have
 	ReplicasInSync int `json:"replicas_in_sync"` // excludes replicas on nodes that are down
+	// IsClosed means that the cluster rejects its clients whatever the counts say, as a standby does.
+	IsClosed bool `json:"closed,omitempty"`
+}
+
+// PartitionCondition says how a partition is impaired.
+type PartitionCondition string
+
+// The conditions of partitions, the worst first.
+const (
+	Unavailable     PartitionCondition = "unavailable"      // reads and writes fail
+	ReadOnly        PartitionCondition = "read-only"        // writes fail
+	Damaged         PartitionCondition = "damaged"          // requests for some keys fail
+	UnderReplicated PartitionCondition = "under-replicated" // requests are served, with less safety
+)
+
+// ImpairedPartitions are the partitions that are in one condition for the same reason.
+type ImpairedPartitions struct {
+	Condition  PartitionCondition `json:"condition"`
+	Detail     string             `json:"detail"` // whole sentences about one such partition
+	Partitions []partition.ID     `json:"partitions"`
 }
 
 // Node is a node with the numbers of its replicas, and with its own stats.
@@ -91,6 +116,8 @@ type Node struct {
 	Replicas  int       `json:"replicas"` // the replicas that are in sync according to the map
 	Learners  int       `json:"learners"`
 	Stats     *Stats    `json:"stats,omitempty"` // nil if the node did not respond
+	// DrainBlocked says why the coordinators would reject a drain or a removal of the node, or is "".
+	DrainBlocked string `json:"drain_blocked,omitempty"`
 }
 
 // WaitingStart is a node process that could not register. It is converted from the coordinators'
@@ -120,6 +147,8 @@ type Backups struct {
 	Node      partition.NodeID         `json:"node"`           // the node that makes the next backup
 	Last      *Backup                  `json:"last,omitempty"` // nil before the first backup
 	IsOverdue bool                     `json:"overdue"`
+	// IsStale means that newer backups and recovery points may exist, because no coordinator can record them.
+	IsStale bool `json:"stale,omitempty"`
 
 	Continuous *ContinuousBackup `json:"continuous,omitempty"` // nil unless the schedule stores changes
 }
@@ -152,6 +181,8 @@ type Standby struct {
 	LoadedPartitions int     `json:"loaded_partitions"`
 	LagSeconds       float64 `json:"lag_seconds"`
 	IsBehind         bool    `json:"behind"`
+	// IsStale means that the lag may be smaller, because no coordinator can record the progress.
+	IsStale bool `json:"stale,omitempty"`
 }
 
 // StandbyOf summarizes the state in the map.
@@ -176,6 +207,9 @@ func (s *Standby) String() string {
 			unit = "partition"
 		}
 		return fmt.Sprintf("loading a base backup from %s, %d %s done", s.Source.URL, s.LoadedPartitions, unit)
+	}
+	if s.IsStale {
+		return fmt.Sprintf("lag unknown, last recorded at %s; follows %s", s.Time.Format(time.RFC3339), s.Source.URL)
 	}
 	lag := time.Duration(s.LagSeconds * float64(time.Second)).Round(time.Second / 10)
 	return fmt.Sprintf("lag %v, at %s; follows %s", lag, s.Time.Format(time.RFC3339), s.Source.URL)
