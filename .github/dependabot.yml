@@ -40,6 +40,17 @@ updates:
       npm:
         patterns: ["*"]
 
+  # These libraries are part of the binary. A test fails until coordinator/ops/console/vendor.sh has copied an update.
+  - package-ecosystem: npm
+    directory: /coordinator/ops/console
+    schedule:
+      interval: monthly
+    cooldown:
+      default-days: 7
+    groups:
+      console:
+        patterns: ["*"]
+
   - package-ecosystem: docker
     directory: /
     schedule:

@@ -3,10 +3,13 @@ package console
 import (
 	"bytes"
 	"compress/gzip"
+	"encoding/json"
 	"io"
 	"io/fs"
+	"maps"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path"
 	"regexp"
 	"slices"
@@ -156,5 +159,30 @@ func TestPageIsSmall(t *testing.T) {
 	})
 	if err != nil || total >= 300_000 {
 		t.Errorf("got %d bytes, %v, want less than 300,000", total, err)
+	}
+}
+
+// Dependabot changes only package.json and its lock file, so this test keeps the copies from falling behind.
+func TestVendoredLibrariesAreThoseOfPackageJSON(t *testing.T) {
+	t.Parallel()
+	text, err := os.ReadFile("package.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var manifest struct{ Dependencies map[string]string }
+	if err := json.Unmarshal(text, &manifest); err != nil {
+		t.Fatal(err)
+	}
+	licenses, err := embedded.ReadFile("page/vendor/LICENSES.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	copied := map[string]string{}
+	for _, heading := range regexp.MustCompile(`npm package (\S+) (\S+)`).FindAllStringSubmatch(string(licenses), -1) {
+		copied[heading[1]] = heading[2]
+	}
+	if len(copied) == 0 || !maps.Equal(copied, manifest.Dependencies) {
+		t.Errorf("page/vendor has %v, but package.json wants %v; run vendor.sh", copied, manifest.Dependencies)
 	}
 }

@@ -63,7 +63,7 @@ func TestArchives(t *testing.T) {
 			t.Errorf("%s: the console's licences are missing", platform)
 		}
 
-		components := []string{"pkg:golang/std@" + info.GoVersion, "pkg:npm/uplot@", "pkg:npm/htm@"}
+		components := []string{"pkg:golang/std@" + info.GoVersion, "pkg:npm/uplot@", "pkg:npm/htm@", "pkg:npm/preact@"}
 		for _, module := range info.Deps {
 			components = append(components, "pkg:golang/"+module.Path+"@"+module.Version)
 			if !strings.Contains(licenses, "= "+module.Path+"@"+module.Version+"/") {

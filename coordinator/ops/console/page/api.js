@@ -1,5 +1,5 @@
 // Requests to the page's own server: the token, errors, and polling.
-import { useEffect, useRef, useState } from './vendor/preact-htm.js';
+import { useEffect, useRef, useState } from './vendor/preact-hooks.js';
 
 // POLL_TIMEOUT frees the connection to a server that hangs. A browser allows only six per host, across all tabs.
 const POLL_TIMEOUT = 5;

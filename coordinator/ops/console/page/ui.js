@@ -1,8 +1,12 @@
 // Parts that all views share: formats and small components.
 import { randomID } from './api.js';
-import { html, useLayoutEffect, useRef, useState } from './vendor/preact-htm.js';
+import htm from './vendor/htm.js';
+import { useLayoutEffect, useRef, useState } from './vendor/preact-hooks.js';
+import { h } from './vendor/preact.js';
 
-export * from './vendor/preact-htm.js';
+export * from './vendor/preact-hooks.js';
+export { render } from './vendor/preact.js';
+export const html = htm.bind(h);
 
 // SEVERITIES maps the coloured severities of findings and events to their CSS classes.
 export const SEVERITIES = { critical: 'bad', warning: 'warn' };
