@@ -15,10 +15,12 @@ import (
 
 	cdpbrowser "github.com/chromedp/cdproto/browser"
 	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/cdproto/input"
 	cdplog "github.com/chromedp/cdproto/log"
 	"github.com/chromedp/cdproto/network"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
 )
 
 // browserTimeout limits each step in a tab. A test of a promised time measures that time itself.
@@ -220,12 +222,35 @@ func (p *tab) click(selector, text string) {
 	})
 }
 
-// fill waits for a field, and types a text over what it has. "\r" is the Enter key.
+// press types into whatever has the focus. "\r" is the Enter key.
+func (p *tab) press(keys string, modifiers ...chromedp.Modifier) {
+	p.t.Helper()
+	for _, r := range keys {
+		// kb.Encode sends a character as an event of its own. A keyboard sends it with keydown, so that a handler which
+		// cancels that event also suppresses the character.
+		events := kb.Encode(r)
+		down, up := events[0], events[len(events)-1]
+		if hasCharacter := len(events) == 3; hasCharacter && len(modifiers) == 0 {
+			down.Text = events[1].Text
+		}
+		if r == 'a' && slices.Contains(modifiers, chromedp.ModifierCtrl) {
+			down.Commands = []string{"selectAll"} // Ctrl+A means something else on macOS
+		}
+
+		for _, event := range []*input.DispatchKeyEventParams{down, up} {
+			chromedp.KeyModifiers(modifiers...)(event)
+			_, err := chromedp.Call(p.ctx, input.DispatchKeyEvent, *event)
+			must(p.t, err)
+		}
+	}
+}
+
+// fill clicks a field, selects its text with Ctrl+A, and types over it.
 func (p *tab) fill(selector, text string) {
 	p.t.Helper()
-	p.waitForText(selector, "")
-	evaluate[any](p, `((e) => { e.focus(); e.select(); return true; })(`+element(selector, "")+`)`)
-	p.do(chromedp.KeyEvent(text))
+	p.click(selector, "")
+	p.press("a", chromedp.ModifierCtrl)
+	p.press(text)
 }
 
 // signIn enters a token at the page's prompt.
@@ -234,7 +259,7 @@ func (p *tab) signIn(token string) {
 	p.fill("input[name=token]", token+"\r")
 }
 
-// show opens a view such as "#/nodes" without loading the page again.
+// show follows a link such as "#/nodes?node=n1", which does not load the page again.
 func (p *tab) show(view string) {
 	p.t.Helper()
 	evaluate[string](p, fmt.Sprintf("location.hash = %q", view))

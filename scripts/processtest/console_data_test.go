@@ -18,6 +18,7 @@ import (
 	"time"
 
 	cdpbrowser "github.com/chromedp/cdproto/browser"
+	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
@@ -74,9 +75,23 @@ func (p *tab) waitForKey(name string) {
 // replaceWith presses the button Replace and chooses a file.
 func (p *tab) replaceWith(data string) {
 	p.t.Helper()
+	p.openFileChooser()
+	p.chooseReplacement(data)
+}
+
+// openFileChooser presses the button Replace. The test takes the place of the system's file chooser.
+func (p *tab) openFileChooser() {
+	p.t.Helper()
+	_, err := chromedp.Call(p.ctx, page.SetInterceptFileChooserDialog, page.SetInterceptFileChooserDialogParams{Enabled: true})
+	must(p.t, err)
+	p.waitFor("!document.querySelector('dialog')") // the last one stays until the page has read the new value
+	p.click(".entry header button", "Replace")
+}
+
+func (p *tab) chooseReplacement(data string) {
+	p.t.Helper()
 	file := filepath.Join(p.t.TempDir(), "new")
 	must(p.t, os.WriteFile(file, []byte(data), 0o600))
-	p.waitFor("!document.querySelector('dialog')") // the last one stays until the page has read the new value
 	p.do(chromedp.SetUploadFiles("input[type=file]", []string{file}))
 	p.click("dialog button", "Replace")
 }
@@ -115,7 +130,7 @@ func TestConsoleWritesConditionally(t *testing.T) {
 	second.click("button", "Edit")
 	second.fill("textarea", "second")
 	second.click("button", "Refresh")
-	second.show("#/events")
+	second.openView("Events")
 	second.waitFor("!document.querySelector('textarea')")
 	second.show("#/data?key=config/shop")
 	second.waitFor("document.querySelector('textarea')?.value === 'second'")
@@ -136,7 +151,7 @@ func TestConsoleWritesConditionally(t *testing.T) {
 	// A hidden tab does not ask, so only the check of the transaction can notice this change.
 	second.setHidden(true)
 	d.put("config/shop", "third")
-	evaluate[bool](second, element("button", "Save")+".click(), true")
+	second.press("\r", chromedp.ModifierCtrl)
 	second.waitForText(".notice pre", "+ third")
 	second.setHidden(false)
 	d.want("config/shop", "third")
@@ -155,9 +170,9 @@ func TestConsoleWritesConditionally(t *testing.T) {
 	d.put("config/shop", "unseen")
 	first.click("dialog button", "Delete")
 	first.waitForText("dialog", "has changed since you saw it")
-	first.click("dialog button", "Cancel")
-	first.waitForText(".content", "unseen")
-	first.click("button", "Delete")
+	first.waitForText("dialog .notice", "unseen")
+	d.want("config/shop", "unseen")
+	first.click("dialog button", "Continue with the new value")
 	first.click("dialog button", "Delete")
 	first.waitForText(".entry", "This key has no value")
 	if _, err := d.client.Get(t.Context(), "config/shop"); !errors.Is(err, client.ErrNotFound) {
@@ -208,8 +223,7 @@ func TestConsoleKeepsBytes(t *testing.T) {
 	before := d.want("order", order)
 	p.click("button", "Edit")
 	p.waitForText("textarea:focus", "")
-	evaluate[bool](p, "document.activeElement.setSelectionRange(1, 1), true")
-	p.do(chromedp.KeyEvent(" "))
+	p.press(kb.Home + kb.ArrowRight + " ")
 	p.click("button", "Save")
 	p.waitForText(".report", "Saved")
 	edited := d.want("order", "{ "+order[1:])
@@ -222,7 +236,7 @@ func TestConsoleKeepsBytes(t *testing.T) {
 
 	for _, step := range [][2]string{{"none", "never"}, {"48h", "in 2 days"}, {"30h", "in 1 day"}} {
 		p.click("button", "TTL")
-		p.fill("dialog input", step[0]+"\r")
+		p.typeInDialog(step[0] + "\r")
 		p.waitFor(fmt.Sprintf("document.querySelector('.facts > :last-child dd').innerText === %q", step[1]))
 		p.waitFor("!document.querySelector('dialog')")
 	}
@@ -290,7 +304,7 @@ func TestConsoleKeepsBytes(t *testing.T) {
 	p.click(".folder", "a/")
 	p.waitForText(".crumbs a:nth-of-type(2)", "a")
 	p.waitForText(".keys a:focus", "/")
-	p.do(chromedp.KeyEvent(kb.Enter))
+	p.press(kb.Enter)
 	p.openKey("a//b")
 	edit("a//b")
 	if evaluate[bool](p, "'hasRun' in window") {
@@ -499,7 +513,7 @@ func TestConsoleOpensKeysBelowMinInSync(t *testing.T) {
 	p.waitForText(".works", "Reads 8 of 8")
 	p.inspect("below-min-in-sync")
 
-	p.show("#/data")
+	p.openView("Data")
 	p.waitForText(".list [role=alert]", "may be out of date")
 	for id, key := range keyOf {
 		p.openKey(key)
@@ -560,7 +574,7 @@ func TestConsoleGroupsKeysByColon(t *testing.T) {
 	p.waitForText(".works", "223 keys")
 	p.waitForText(".works", "none scheduled")
 
-	p.show("#/data")
+	p.openView("Data")
 	p.waitForText(".pages", "3 folders and 1 key")
 	p.click(".keys .folder", "user:")
 	p.click(".keys .folder", "7:")

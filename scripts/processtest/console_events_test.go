@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -21,6 +22,7 @@ func TestConsoleFindsAndFoldsEvents(t *testing.T) {
 	b := newBrowser(t)
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 1})
 
+	now := time.Now()
 	var events []map[string]any // newest first
 	for i, e := range []struct {
 		kind, subject, text string
@@ -31,14 +33,21 @@ func TestConsoleFindsAndFoldsEvents(t *testing.T) {
 		{"node", "n1", "Back", 9}, {"node", "n2", "Back", 5}, {"node", "n3", "Back", 7}, {"node", "n4", "Back", 6},
 	} {
 		events = append(events, map[string]any{
-			"id": 100 - i, "time": time.Now(), "kind": e.kind, "severity": "info", "subject": e.subject,
+			"id": 100 - i, "time": now.Add(-time.Duration(i) * time.Second), "kind": e.kind, "severity": "info", "subject": e.subject,
 			"nodes": []string{e.subject}, "partitions": []int{}, "text": e.text, "took": e.took,
 		})
 	}
+
+	// The end of a finding is recorded last, but has happened first.
+	events = slices.Insert(events, 0, map[string]any{
+		"id": 101, "time": now.Add(-time.Minute), "kind": "finding", "severity": "info", "subject": "hot-key",
+		"nodes": []string{}, "partitions": []int{}, "text": "Ended", "took": 30,
+	})
+
 	mux := http.NewServeMux()
 	mux.Handle("/", proxyOf(t, c.Nodes[0]))
 	mux.HandleFunc("/v1/events", func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(map[string]any{"events": events, "last_event": 100})
+		_ = json.NewEncoder(w).Encode(map[string]any{"events": events, "last_event": 101})
 	})
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
@@ -46,6 +55,7 @@ func TestConsoleFindsAndFoldsEvents(t *testing.T) {
 	p := b.open(server.URL, "#/events")
 	p.waitForText(".event", "Restarted. Took 24 s for n2 and 50 s for n3.")
 	p.waitForText(".event", "Back. Took 5 s to 9 s.")
+	p.waitForText(".event:last-child", "Ended. Lasted 30 s.")
 	p.inspect("events-folded")
 
 	p.fill(".find input", "failover")
@@ -95,6 +105,18 @@ func TestConsoleShowsEndOfDrain(t *testing.T) {
 	p.command("Drain", "holdfast drain n2")
 	p.waitForText("aside h2", "drained")
 	p.waitForText(".node-table", "drained")
-	p.show("#/overview")
+	p.openView("Overview")
 	p.waitForText(".card h3", "drained")
+
+	// The coordinators would reject both commands for the last active node.
+	p.click(".card a", "n1")
+	for _, command := range []string{"Drain", "Remove"} {
+		p.click("main button", command)
+		p.waitForText("dialog", "Too few active nodes would remain for 1 replica")
+		if shown := p.text("dialog"); strings.Contains(shown, "take over") || !strings.HasSuffix(shown, "Close") {
+			t.Errorf("%s: got the dialog %q, want no promise and no confirmation", command, shown)
+		}
+		p.inspect("blocked-" + command)
+		p.click("dialog button", "Close")
+	}
 }

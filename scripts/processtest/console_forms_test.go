@@ -30,9 +30,21 @@ func TestConsoleOpensTypedKeys(t *testing.T) {
 		p.waitForKey(want)
 	}
 
+	// The whole name of a key or a folder is found from any other folder.
+	p.fill(keyFilter, "other/c")
+	p.waitForText(".list", "Not in this folder, but elsewhere: other/c")
+	p.inspect("data-elsewhere")
 	p.fill(keyFilter, "other/c\r")
-	p.click(".entry a", "Open other/c instead")
 	p.waitForKey("other/c")
+	p.fill(keyFilter, "shop/shop/\r")
+	p.waitForText(".crumbs", "shop / shop")
+
+	// If neither key exists, both can be created.
+	p.fill(keyFilter, "other/new\r")
+	p.waitForText(".entry h1", "shop/shop/other/new")
+	p.click(".entry a", "Open other/new instead")
+	p.click(".entry header button", "Create")
+	p.waitForField("name", "other/new")
 }
 
 func TestConsoleCreatesTheKeyThatItShows(t *testing.T) {
@@ -64,7 +76,7 @@ func TestConsoleCreatesTheKeyThatItShows(t *testing.T) {
 	d.want(`C:\x86\bin`, "")
 
 	d.put("山田\u3000'太郎'\\\xff", "v")
-	p.show("#/data")
+	p.openView("Data")
 	p.click("button", "Refresh")
 	p.openKey("山田\u3000'太郎'\\\\xff")
 	p.click("button", "Delete")
@@ -80,7 +92,7 @@ func TestConsoleWordsErrorsForItsForms(t *testing.T) {
 	p := d.open(d.cluster.Nodes[0].URL(), "#/data?key=a")
 
 	p.click("button", "TTL")
-	p.fill("dialog input", "soon\r")
+	p.typeInDialog("soon\r")
 	p.waitForText("dialog .error-message", `Not done. The TTL "soon" is not a duration`)
 	p.click("dialog button", "Cancel")
 
@@ -134,10 +146,11 @@ func TestConsoleForgetsRevokedUser(t *testing.T) {
 	// A hidden tab does not poll, so the write is the first request to be rejected.
 	p.setHidden(true)
 	c.run("token", "revoke", idOf(first))
-	evaluate[bool](p, "document.querySelector('.create').requestSubmit(), true")
+	p.press("\r")
 	p.waitForText("main.sign-in", "Enter a token")
 	p.setHidden(false)
 	p.signIn(second)
+	p.click("button", "New key")
 	p.waitForField("name", "")
 	p.openKey("a")
 	if writes := p.asked("/v1/txn"); len(writes) != 1 {
@@ -159,7 +172,8 @@ func TestConsoleForgetsRevokedUser(t *testing.T) {
 	p.waitFor("window.drop")
 	c.run("token", "revoke", idOf(second))
 	p.signIn(third)
-	p.waitForKey("a")
+	p.waitForText(".entry", "Select a key")
+	p.openKey("a")
 	evaluate[bool](p, "drop(), true")
 	p.waitFor("window.retried?.status === 401")
 	p.waitForText(".content", "stored")

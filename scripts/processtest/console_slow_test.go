@@ -1,6 +1,10 @@
 package processtest
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/chromedp/chromedp/kb"
+)
 
 // interceptWrites passes the response to each write through a JavaScript function, which may return a promise.
 func (p *tab) interceptWrites(function string) {
@@ -18,14 +22,13 @@ func TestConsoleLosesNothingWhileItWaits(t *testing.T) {
 	p := d.open(d.cluster.Nodes[0].URL(), "#/data?key=a")
 
 	// The value changes while the file chooser covers the page.
-	evaluate[bool](p, "addEventListener('click', (e) => e.target.type === 'file' && e.preventDefault()), true")
-	p.click("button", "Replace")
+	p.openFileChooser()
 	d.put("a", "unseen")
 	p.waitForText(".content", "unseen")
-	p.replaceWith("file")
-	p.waitFor(`!document.querySelector('dialog') || document.querySelector('dialog .error-message')`)
+	p.chooseReplacement("file")
+	p.waitForText("dialog .error-message", "has changed since you saw it")
 	d.want("a", "unseen")
-	evaluate[bool](p, "document.querySelector('dialog')?.close(), true")
+	p.press(kb.Escape)
 
 	// A proxy sends its own 503 after the node has applied the write.
 	p.interceptWrites(`() => Response.json({ code: 503 }, { status: 503 })`)
@@ -39,7 +42,7 @@ func TestConsoleLosesNothingWhileItWaits(t *testing.T) {
 	p.interceptWrites(`(response) => new Promise((resolve) => { window.deliver = () => resolve(response); })`)
 	p.click("button", "Save")
 	p.waitFor("window.deliver")
-	p.show("#/data")
+	p.openView("Data")
 	p.waitFor("!document.querySelector('textarea')")
 	p.show("#/data?key=a")
 	p.fill("textarea", "more")

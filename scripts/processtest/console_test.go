@@ -19,6 +19,12 @@ import (
 // verdict is the first heading of the overview.
 const verdict = ".verdict h1"
 
+// openView clicks a view in the navigation.
+func (p *tab) openView(title string) {
+	p.t.Helper()
+	p.click("header nav a", title)
+}
+
 // The console shows a killed node in all tabs, and outlives all coordinators and its own server. The test counts
 // requests per second, so it runs alone.
 func TestConsoleShowsFailures(t *testing.T) {
@@ -122,10 +128,10 @@ func TestConsoleRejectsFrames(t *testing.T) {
 	p.waitForText(".card", c.Nodes[0].Name)
 	p.waitForText(".chart .note", "No requests")
 	p.inspect("idle")
-	p.show("#/partitions")
+	p.openView("Partitions")
 	p.waitForText("h1", "1 partition ")
 	p.waitForText(".legend", "in sync 1")
-	p.show("#/hot")
+	p.openView("Hot keys")
 	p.waitForText("h1", "No key is hot")
 }
 

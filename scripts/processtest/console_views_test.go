@@ -7,12 +7,12 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
 
-	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 	"golang.org/x/time/rate"
 
@@ -29,10 +29,17 @@ func (p *tab) command(button, commandLine string, value ...string) {
 	p.t.Helper()
 	p.click("main button", button)
 	for _, text := range value {
-		p.fill("dialog input", text)
+		p.typeInDialog(text)
 	}
 	p.waitForText("dialog .command", commandLine)
 	p.click("dialog button[value=yes]", "")
+}
+
+// typeInDialog types as soon as a dialog's field has the focus, without clicking or selecting anything.
+func (p *tab) typeInDialog(text string) {
+	p.t.Helper()
+	p.waitForText("dialog input:focus", "")
+	p.press(text)
 }
 
 // readOften reads a key 50 times a second until the test ends.
@@ -76,10 +83,11 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	p.command("Throttle", "holdfast moves throttle 2KiB", "0.001")
 	p.waitForText("dialog .error-message", "Not done.")
 	p.inspect("error-message")
-	p.do(chromedp.KeyEvent(kb.Escape))
+	p.press(kb.Escape)
 	p.waitFor("document.activeElement.innerText === 'Throttle'")
 
 	// The browser reports a closed dialog only with its next frame, by when the user may have opened another one.
+	// Only a script is sure to be that fast.
 	p.click("main button", "Throttle")
 	p.waitForText("dialog[open] .command", "holdfast moves throttle")
 	evaluate[bool](p, `document.querySelector('dialog').close(), `+element("main button", "Pause")+`.click(), true`)
@@ -114,7 +122,7 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	done(p, "Throttle", "holdfast moves throttle 64KiB", "0.0625") // so the moves last until they are cancelled
 	p.inspect("nodes")
 
-	p.show("#/partitions")
+	p.openView("Partitions")
 	p.waitForText(".legend", "moving")
 	p.fill(".find input", "{sale}:stock")
 	waitUntil(t, browserTimeout, "the page draws the key's primary", func() error { // a move may change the primary
@@ -128,7 +136,7 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	})
 	p.inspect("partitions")
 
-	p.show("#/overview")
+	p.openView("Overview")
 	p.waitFor(`parseFloat(` + element(".reading", "reads") + `?.querySelector('b').innerText) > 0`)
 	p.inspect("overview")
 	p.setHidden(true)
@@ -156,11 +164,11 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	// These views need no moves, so they come last.
 	p.show("#/events?kind=setting")
 	p.waitForText(".event .kind", "setting")
-	p.show("#/events")
+	p.openView("Events")
 	p.waitForText(".event .kind", "node")
 	p.inspect("events")
 
-	p.show("#/hot")
+	p.openView("Hot keys")
 	p.waitForText("tbody tr:nth-child(-n+2) a", "{sale}:stock")
 	p.waitForText("tbody tr:nth-child(-n+2) a", `odd\xff\xe2\x80\xae`)
 	p.inspect("hot-keys")
@@ -187,6 +195,13 @@ func enlarged(t *testing.T, m *cluster.Member) http.Handler {
 			ID: partition.ID(i), Epoch: 1, Primary: name(i), Replicas: []partition.NodeID{name(i), name(i + 1), name(i + 2)}, Learners: []partition.NodeID{},
 		}
 	}
+	down := status.ImpairedPartitions{Condition: status.UnderReplicated, Detail: "2 of 3 replicas in sync."}
+	for _, p := range all.Partitions {
+		if slices.Contains(p.Replicas, "n7") {
+			down.Partitions = append(down.Partitions, p.ID)
+		}
+	}
+	s.Impaired = []status.ImpairedPartitions{down}
 
 	mux := http.NewServeMux()
 	mux.Handle("/", proxyOf(t, m))
@@ -211,22 +226,21 @@ func TestConsoleOfLargeLibraryCluster(t *testing.T) {
 		t.Errorf("got the views %q, want none with keys", views)
 	}
 	p.inspect("large-overview")
-	p.show("#/nodes")
+	p.openView("Nodes")
 	p.waitForText(".node-table tbody tr:first-child", "n7")
 	p.inspect("large-nodes")
 
-	p.show("#/partitions")
-	p.waitForText(".legend", "no primary 164")
-	p.waitForText(".legend", "fewer replicas 328")
+	p.openView("Partitions")
+	p.waitForText(".legend", "fewer replicas 492")
 
-	evaluate[bool](p, "document.querySelector('.grid').focus() ?? true")
+	p.click(".grid", "")
 	for _, step := range []struct{ key, want string }{
 		{kb.End, "partition-16383: in sync, primary n84"},
 		{kb.ArrowUp, "partition-16127: in sync, primary n28"},
 		{kb.Home, "partition-0: in sync, primary n1"},
 		{kb.ArrowRight, "partition-1: in sync, primary n2"},
 	} {
-		p.do(chromedp.KeyEvent(step.key))
+		p.press(step.key)
 		p.waitFor(fmt.Sprintf("document.activeElement.ariaValueText === %q", step.want))
 	}
 

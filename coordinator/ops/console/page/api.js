@@ -1,5 +1,5 @@
 // Requests to the page's own server: the token, errors, and polling.
-import { useEffect, useRef, useState } from './vendor/preact-hooks.js';
+import { useEffect, useMemo, useRef, useState } from './vendor/preact-hooks.js';
 
 // POLL_TIMEOUT frees the connection to a server that hangs. A browser allows only six per host, across all tabs.
 const POLL_TIMEOUT = 5;
@@ -106,8 +106,8 @@ async function loadIfChanged(path, last, options) {
 
 export const pause = (seconds) => new Promise((resolve) => { setTimeout(resolve, seconds * 1000); });
 
-// isFinal tells whether the same request would be rejected again.
-const isFinal = ({ status }) => status >= 400 && status < 500 && ![408, 409, 429].includes(status);
+// isFinal tells whether the same request would be rejected again. After 403, the role may regain its grant.
+const isFinal = ({ status }) => status >= 400 && status < 500 && ![403, 408, 409, 429].includes(status);
 
 // usePollLoop calls step(signal) once a second while the tab is visible, one call at a time, until an error is final.
 // The first call comes after the delay, in seconds. It returns the last call's problem, or null.
@@ -166,8 +166,13 @@ async function loadEvents(path, last, options) {
   return { data: [...events, ...older].slice(0, MAX_EVENTS) };
 }
 
-// useEvents returns the cluster's events, newest first, as usePoll does.
-export const useEvents = (status) => usePoll('/v1/events', { cluster: status.cluster.id, version: status.last_event, load: loadEvents });
+// useEvents returns the cluster's events, newest first, as usePoll does. The server orders them by ID, but it records
+// the end of a finding a minute after its time.
+export function useEvents(status) {
+  const polled = usePoll('/v1/events', { cluster: status.cluster.id, version: status.last_event, load: loadEvents });
+  const data = useMemo(() => polled.data?.toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time)), [polled.data]);
+  return { ...polled, data };
+}
 
 // usePartitions returns the partition map, as usePoll does.
 export const usePartitions = ({ cluster }) => usePoll('/v1/partitions', { cluster: cluster.id, version: cluster.map_version });

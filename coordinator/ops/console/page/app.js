@@ -1,8 +1,8 @@
 // The shell: navigation, the token, the state of the connection, and the view that the address names.
-import { askForToken, useHash, usePoll, useQuestion } from './api.js';
-import { Dialog, SEVERITIES, Prose, can, hasKeys, html, isLive, link, render, seconds, sentence, useEffect, useLayoutEffect, useRef } from './ui.js';
+import { askForToken, currentSession, useHash, usePoll, useQuestion } from './api.js';
+import { Dialog, SEVERITIES, Prose, can, go, hasKeys, html, isLive, link, render, seconds, sentence, useEffect, useLayoutEffect, useRef } from './ui.js';
 import { Data } from './views/data.js';
-import { claimDrafts } from './views/data-editor.js';
+import { dropDrafts } from './views/data-editor.js';
 import { Events } from './views/events.js';
 import { HotKeys } from './views/hot-keys.js';
 import { Nodes } from './views/nodes.js';
@@ -22,10 +22,33 @@ const VIEWS = [
 // OLD is the age in milliseconds at which the page starts to show how old the map is.
 const OLD = 3000;
 
+const currentAddress = () => location.hash.slice(2).split('?');
+
+let lastUser = null;
+
+// forgetOtherUser drops the drafts, and the key names and filters in the address, if someone else has signed in. A user
+// who renews a signed token keeps them.
+function forgetOtherUser({ subject }) {
+  const session = currentSession();
+  const isOther = lastUser && session !== lastUser.session && subject !== lastUser.subject;
+  lastUser = { session, subject };
+  if (!isOther) return;
+  dropDrafts();
+  go(currentAddress()[0]);
+}
+
+// signOut relies on the reload to drop the token, and all else that is in memory.
+function signOut() {
+  go(currentAddress()[0]);
+  location.reload();
+}
+
 function App() {
-  const [name, query] = useHash().slice(2).split('?');
+  useHash();
   const question = useQuestion();
-  const identity = usePoll('/v1/caller', { every: 10 }), caller = identity.data;
+  const identity = usePoll('/v1/caller', { every: 2 }), caller = identity.data;
+  if (caller) forgetOtherUser(caller);
+  const [name, query] = currentAddress();
   const sees = caller && can(caller, 'view');
   const polled = usePoll(sees ? '/v1/status' : null), status = polled.data ?? null;
   const connection = sees ? polled : identity;
@@ -40,7 +63,6 @@ function App() {
 
   // Without a valid credential, nothing of the last user's session remains on the screen.
   if (question && !question.isOptional) return html`<main class="sign-in"><${SignIn} question=${question} /></main>`;
-  if (caller) claimDrafts(caller);
   const ready = caller && (status || !sees);
   return html`<header>
       <button class="skip button" onClick=${() => document.querySelector('main').focus()}>Skip to content</button>
@@ -95,7 +117,7 @@ function Caller({ caller }) {
   if (!caller.authorization) return null;
   const hasToken = caller.credential === 'token';
   return html`<span class="caller">${caller.subject}, ${caller.role || 'no role'}</span>
-    <button class="plain" onClick=${() => (hasToken ? location.reload() : askForToken())}>${hasToken ? 'Sign out' : 'Use a token'}</button>`;
+    <button class="plain" onClick=${() => (hasToken ? signOut() : askForToken())}>${hasToken ? 'Sign out' : 'Use a token'}</button>`;
 }
 
 // Lost reports that the page's own server is failing, how old the stats are, and where else the console is served.

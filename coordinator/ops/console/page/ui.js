@@ -131,6 +131,7 @@ export function Dialog({ onClose, title = 'dialog-title', children }) {
   useLayoutEffect(() => {
     const element = dialog.current;
     element.showModal();
+    element.querySelector('input:focus')?.select(); // typing replaces the proposed value
     return () => element.close(); // returns the focus to the button that opened the dialog
   }, []);
   const closed = ({ target }) => target.isConnected && onClose();
@@ -138,40 +139,59 @@ export function Dialog({ onClose, title = 'dialog-title', children }) {
 }
 
 // Confirm describes what a command will do before running it. If the command needs a value, the question has a field, and
-// effects, command and action may be functions of its value.
+// effects, command and action may be functions of its value. If blocked says why the command would be rejected, the
+// dialog shows only that.
 //
-// onDone(value, id) sends the command. The dialog closes when it returns, and shows what it throws. id stays the same
-// while the outcome is unknown, so that a second click cannot apply the command twice.
-function Confirm({ title, field, effects, command, action, danger, onDone, onClose }) {
+// onDone(value, id, signal) sends the command. The dialog closes when it returns, and shows what it throws, followed by
+// remedy(problem). id stays the same while the outcome is unknown, so that a second click cannot apply the command
+// twice. signal ends with the dialog.
+function Confirm({ title, field, effects, command, action, danger, blocked, revision, remedy, onDone, onClose }) {
   const [value, setValue] = useState(field?.value);
   const id = useRef(randomID());
+  const [closed] = useState(() => new AbortController());
+  useLayoutEffect(() => () => closed.abort(), []);
   const text = (of) => (typeof of === 'function' ? of(value) : of);
-  const { busy, problem, submit } = useSubmit(value, () => onDone(value, id.current).then(onClose, (error) => {
+  const { busy, problem, submit } = useSubmit(`${revision} ${value}`, () => onDone(value, id.current, closed.signal).then(onClose, (error) => {
     if (!isUnknown(error)) id.current = randomID();
     throw error;
   }));
   const change = (typed) => { id.current = randomID(); setValue(typed); };
+
+  // The remedy's button disappears with the problem, and must not leave the focus outside the dialog.
+  const yes = useRef(null);
+  useLayoutEffect(() => { if (revision) yes.current.focus(); }, [revision]);
+
+  if (blocked) {
+    return html`<${Dialog} onClose=${onClose} title="confirm-title"><h2 id="confirm-title">${title.replace(/\?$/, '')}: not possible now</h2>
+      <ul><li><${Prose} text=${blocked} /></li></ul>
+      <div class="buttons"><button class="button" value="no" onClick=${onClose}>Close</button></div></${Dialog}>`;
+  }
   return html`<${Dialog} onClose=${onClose} title="confirm-title"><form onSubmit=${submit}>
     <h2 id="confirm-title">${title}</h2>
     ${field && html`<${Find} ...${field} value=${value} readonly=${busy} autofocus onText=${change} />`}
     <ul>${text(effects).map((one) => html`<li>${one}</li>`)}</ul>
     ${command && html`<p class="command">Same as <code>${text(command)}</code></p>`}
     <div class="buttons">
-      <button class="button ${danger ? 'danger' : 'primary'}" value="yes" aria-disabled=${busy}>${text(action)}</button>
+      <button ref=${yes} class="button ${danger ? 'danger' : 'primary'}" value="yes" aria-disabled=${busy}>${text(action)}</button>
       <button class="button" type="button" value="no" autofocus=${!field} onClick=${onClose}>Cancel</button>
     </div>
-    ${problem && html`<${ErrorMessage} problem=${problem} title="Not done." />`}
+    ${problem && html`<${ErrorMessage} problem=${problem} title="Not done." />${remedy(problem)}`}
   </form></${Dialog}>`;
 }
 
 // useConfirm returns a function that asks a question with the props of Confirm, and the dialog. A slow command whose
 // dialog the user has closed does not close the next one. Each question has a dialog element of its own, because the
 // browser may report that Escape has closed one only after the next question was asked.
-export function useConfirm(onDone) {
-  const [question, ask] = useState(null);
-  return [ask, question && html`<${Confirm} ...${question} key=${question}
-    onDone=${(value, id) => onDone(question, value, id)}
-    onClose=${() => ask((open) => (open === question ? null : open))} />`];
+//
+// remedy(question, problem, revise) may offer a way out of a problem. revise replaces the question, and keeps its field.
+export function useConfirm(onDone, remedy) {
+  const [question, setQuestion] = useState(null);
+  const ask = (asked) => setQuestion({ ...asked, key: randomID(), revision: 0 });
+  const revise = (revised) => setQuestion({ ...revised, key: question.key, revision: question.revision + 1 });
+  return [ask, question && html`<${Confirm} ...${question}
+    remedy=${(problem) => remedy?.(question, problem, revise)}
+    onDone=${(...input) => onDone(question, ...input)}
+    onClose=${() => setQuestion((open) => (open?.key === question.key ? null : open))} />`];
 }
 
 // isUnknown tells whether a request that failed may have been applied. An error without a code comes from a proxy,

@@ -8,14 +8,14 @@ const MIB = 1 << 20;
 const TIMEOUT = 15;
 
 // useCommands returns a function that makes the button of a command, and the dialog that the buttons open.
-export function useCommands(caller) {
+export function useCommands(status, caller) {
   const [done, setDone] = useState(null);
   const [ask, dialog] = useConfirm(async ({ path, body, command }, value, id) => {
     await request('POST', path, { body: body?.(value), headers: { 'Holdfast-Operation-Id': id }, timeout: TIMEOUT });
     setDone(html`<span key=${id}>Accepted: <code>${typeof command === 'function' ? command(value) : command}</code></span>`);
   });
   const button = ({ needs = 'operate', ...c }) => html`<${Action} needs=${!can(caller, needs) && needs}
-    kind=${needs === 'admin' ? 'dangerous' : ''} onClick=${() => ask(c)}>${c.name}</${Action}>`;
+    kind=${needs === 'admin' ? 'dangerous' : ''} onClick=${() => ask({ ...c, blocked: status.commands_blocked ?? c.blocked })}>${c.name}</${Action}>`;
   return [button, html`${dialog}<p class="done" role="status">${done}</p>`];
 }
 
@@ -39,7 +39,7 @@ export function nodeCommands(status, n, load) {
   });
   const moving = [`Other nodes take over its ${held}. Requests continue.`, effort(status, n, load)].filter(Boolean);
   const drain = {
-    ...of('Drain'), short: `Move its ${held} to other nodes.`,
+    ...of('Drain'), short: `Move its ${held} to other nodes.`, blocked: n.drain_blocked,
     effects: [...moving, `${n.id} stays in the cluster without replicas. Undrain gives it its share again.`],
   };
   const undrain = {
@@ -54,6 +54,7 @@ export function nodeCommands(status, n, load) {
   };
   const remove = {
     ...of('Remove'), title: `Remove ${n.id} permanently?`, short: 'Drain it, then remove it permanently.', needs: 'admin', danger: true,
+    blocked: n.drain_blocked,
     effects: [...moving, `Then ${n.id} leaves the cluster${hasKeys(status) ? ', and its process exits with code 8' : ''}.`,
       'It cannot join again with this data directory.'],
   };

@@ -1,5 +1,5 @@
 // The forms of the Data view: the editor of a value, and the form for a new key.
-import { Problem, currentSession, randomID } from '../api.js';
+import { Problem, randomID } from '../api.js';
 import { AS_TYPED, Action, ErrorMessage, bytes, html, isUnknown, list, useEffect, useLayoutEffect, useMemo, useRef, useState, useSubmit } from '../ui.js';
 import { changedLines, escapesIn, fromArray, fromText, isJSON, label, parseLabel, shellWord, whyNotEditable } from './data-bytes.js';
 import { TO_CHANGE, goTo, linkTo, missing, put, scopeOf, write } from './data-model.js';
@@ -13,14 +13,7 @@ const drafts = new Map();
 // that was typed elsewhere. The first character is no byte, which keeps these names apart from keys.
 export const formOf = (place) => `\u0100${place.key || place.prefix}`;
 
-let author = {};
-
-// claimDrafts drops the drafts if someone else has signed in. A user who renews a signed token keeps them.
-export function claimDrafts({ subject }) {
-  const session = currentSession();
-  if (session !== author.session && subject !== author.subject) drafts.clear();
-  author = { session, subject };
-}
+export const dropDrafts = () => drafts.clear();
 
 export const hasDraft = (key) => drafts.has(key) && drafts.get(key).text !== (drafts.get(key).seen?.text ?? '');
 
@@ -136,7 +129,7 @@ export function commandLine(name, flags, key, ...rest) {
 // key and the condition. In that case the problem suggests an equivalent command.
 export async function writeFile(key, seen, file, { type, encoding, ttl }, id) {
   if (file.data === undefined) throw new Problem(413, 'value-too-large', `The file has ${bytes(file.size)}. A value may have 8 MiB.`);
-  await write(key, seen, put(file.data, { type, encoding, ttl }), id).catch((problem) => {
+  return write(key, seen, put(file.data, { type, encoding, ttl }), id).catch((problem) => {
     if (problem.code !== 'value-too-large') throw problem;
     const flags = [
       seen ? ['--if-match', seen.etag, '--keep-ttl'] : ['--if-absent'], type ? ['--content-type', type] : [],
@@ -165,7 +158,7 @@ export function Create({ caller, place, onWrite }) {
   const { name, text, type, file, id } = draft;
   const key = parseLabel(name), options = { type: type.trim(), ttl: draft.ttl.trim() || 'none' };
   const isOpen = useRef(true); // a slow write must not bring back a user who has left
-  useEffect(() => () => { isOpen.current = false; }, []);
+  useLayoutEffect(() => () => { isOpen.current = false; }, []);
   const { busy, problem, submit } = useSubmit(id, async () => {
     await (file ? writeFile(key, null, file, options, id) : write(key, null, put(fromText(text), options), id));
     if (isCurrent(form, id)) setDraft(null);

@@ -1,9 +1,10 @@
 // The left side of the Data view: the folders and keys below a prefix, and their changes.
 import { usePollLoop } from '../api.js';
-import { AS_TYPED, Action, Prose, bytes, clock, html, list, plural, seconds, sentence, useEffect, useRef, useState } from '../ui.js';
-import { label, member } from './data-bytes.js';
+import { AS_TYPED, Action, Prose, bytes, clock, html, list, plural, seconds, sentence, useConfirm, useEffect, useRef, useState } from '../ui.js';
+import { label, member, shellWord } from './data-bytes.js';
 import { EscapeNote, hasDraft } from './data-editor.js';
-import { RESERVED, TO_CHANGE, databaseOf, folderOf, goTo, grantsOf, linkTo, listPage, missing, scopeOf, watch } from './data-model.js';
+import { RESERVED, TO_CHANGE, countKeys, databaseOf, deletePrefix, folderOf, goTo, grantsOf, linkTo, listPage } from './data-model.js';
+import { missing, placeOfTyped, scopeOf, watch, wholeName } from './data-model.js';
 
 // TYPING is how long the list waits for the next typed character, in seconds. A list asks every node.
 const TYPING = 0.2;
@@ -25,15 +26,15 @@ export function Crumbs({ place: { prefix, follow } }) {
     ${database && html`<span class="muted">(${noteOf(database.prefix)})</span>`}</nav>`;
 }
 
-export function Keys({ caller, place, writes, isListStale }) {
+export function Keys({ caller, place, writes, isListStale, onWrite }) {
   const scope = scopeOf(place);
   const cannotFollow = missing(caller, ['watch'], scope);
   const mayCreateBelow = grantsOf(caller).some((g) => g.prefix.startsWith(scope) && !missing(caller, TO_CHANGE, g.prefix));
   const cannotCreate = mayCreateBelow ? '' : missing(caller, TO_CHANGE, scope);
-  const open = (e) => {
+  const open = async (e) => {
     e.preventDefault();
-    const { follow } = place;
-    location.hash = linkTo(/[/:]$/.test(scope) ? { prefix: scope, follow } : { ...place, key: scope, create: false });
+    const from = location.hash, to = await placeOfTyped(caller, place);
+    if (location.hash === from) location.hash = linkTo(to); // otherwise the user has moved on
   };
   const type = (begins) => goTo({ ...place, begins, after: '' });
   return html`<form class="tools" onSubmit=${open}>
@@ -45,7 +46,7 @@ export function Keys({ caller, place, writes, isListStale }) {
     ${place.follow && !cannotFollow && html`<${Feed} key="feed ${scope}" scope=${scope} place=${place} isListStale=${isListStale} />`}
     ${missing(caller, ['list'], scope) ? html`<${Grants} caller=${caller} scope=${scope} place=${place} />`
       : html`<${Page} key="page ${place.prefix} ${place.after}" caller=${caller} scope=${scope} place=${place}
-        writes=${writes} isListStale=${isListStale} />`}`;
+        writes=${writes} isListStale=${isListStale} onWrite=${onWrite} />`}`;
 }
 
 // Grants replaces a list that the caller may not read. It shows the granted prefixes below.
@@ -57,8 +58,11 @@ function Grants({ caller, scope, place: { follow } }) {
       ${below.length ? ' It has permissions for the prefixes above.' : ' To open a key, type its name and press Enter.'}</p>`;
 }
 
-// Page lists one page of what is directly below the prefix.
-function Page({ caller, scope, place, writes, isListStale }) {
+const isEmpty = (page) => !page.folders.length && !page.keys.length && !page.next;
+
+// Page lists one page of what is directly below the prefix. If the typed text matches nothing there, it lists the keys
+// whose whole names begin with it.
+function Page({ caller, scope, place, writes, isListStale, onWrite }) {
   const [page, setPage] = useState(null);
   const [refreshes, setRefreshes] = useState(0);
   const loadedBy = useRef(); // each new reason to read the list comes with a new signal
@@ -66,24 +70,57 @@ function Page({ caller, scope, place, writes, isListStale }) {
     if (loadedBy.current === signal && !isListStale.current) return;
     loadedBy.current = null;
     isListStale.current = false;
-    const loaded = await listPage(scope, place.after, signal);
+    let loaded = await listPage(scope, place.after, signal);
+    const whole = wholeName(place);
+    if (isEmpty(loaded) && !place.after && whole && !missing(caller, ['list'], whole)) {
+      const elsewhere = await listPage(whole, '', signal);
+      if (!isEmpty(elsewhere)) loaded = { ...elsewhere, isElsewhere: true };
+    }
     setPage(loaded);
     if (!loaded.isStale) loadedBy.current = signal;
-  }, [scope, writes, refreshes, caller.subject], place.begins ? TYPING : 0);
+  }, [scope, place.begins, writes, refreshes, caller.subject], place.begins ? TYPING : 0);
   const counts = page && list([
     page.folders.length && plural(page.folders.length, 'folder'), page.keys.length && plural(page.keys.length, 'key'),
   ].filter(Boolean));
   const isPart = page?.next || place.after;
   const summary = isPart ? `${counts || 'Nothing'} on this page` : counts || (scope ? 'No key begins with this.' : 'There are no keys yet.');
-  return html`${page && html`<${Rows} page=${page} place=${place} />`}
+  const listed = page?.isElsewhere ? { ...place, prefix: '' } : place;
+  const isFolder = page && place.prefix && !place.begins;
+  return html`${isFolder && html`<${DeleteFolder} caller=${caller} prefix=${place.prefix} page=${page} onWrite=${onWrite} />`}
+    ${page?.isElsewhere && html`<p class="muted foot">Not in this folder, but elsewhere:</p>`}
+    ${page && html`<${Rows} page=${page} place=${listed} />`}
     ${problem && html`<p class="state warn foot" role="alert"><${Prose} text=${sentence(problem.message)} />
       ${problem.status === 503 && ' To open a key, type its name and press Enter.'}</p>`}
     ${page?.isStale && !problem && html`<p class="state warn foot" role="alert">This list may be out of date, because some partitions
       ${' '}cannot confirm it. The values that you open are current.</p>`}
     ${page && html`<p class="muted foot pages"><span role="status">${summary}</span>
       ${place.after && html`<a class="plain" href=${linkTo({ ...place, after: '' })}>First page</a>`}
-      ${page.next && html`<a class="plain" href=${linkTo({ ...place, after: page.next })}>Next page</a>`}
+      ${page.next && html`<a class="plain" href=${linkTo({ ...listed, after: page.next })}>Next page</a>`}
       <button class="plain" onClick=${() => setRefreshes(refreshes + 1)}>Refresh</button></p>`}`;
+}
+
+// DeleteFolder deletes all keys of the open folder, including those of its folders. It counts them before it asks.
+function DeleteFolder({ caller, prefix, page, onWrite }) {
+  const [report, setReport] = useState('');
+  const [ask, dialog] = useConfirm(async (question, input, id, signal) => {
+    const onPage = (deleted, isLast) => setReport(`${plural(deleted, 'key')} deleted${isLast ? '' : ' so far'}.`);
+    await deletePrefix(prefix, onPage, signal).finally(onWrite);
+  }, () => html`<p class="hint">Some of the keys may be deleted. Another attempt deletes all keys that the folder has by then.</p>`);
+  useEffect(() => { if (!isEmpty(page)) setReport(''); }, [page]);
+
+  const confirm = async () => {
+    const question = { title: 'Delete this folder?', action: 'Delete folder', danger: true };
+    ask(await countKeys(prefix).then(({ keys, hasMore }) => ({
+      ...question, command: `holdfast delete --prefix=${shellWord(prefix)}`,
+      effects: [
+        `Deletes ${hasMore ? 'more than ' : ''}${plural(keys, 'key')}: all that begin with ${label(prefix)}, in all folders below. This cannot be undone.`,
+        'Keys are deleted even if they have changed, and not all at once. Cancel stops after the current 1,000.',
+      ],
+    }), (problem) => ({ ...question, blocked: sentence(problem.message) })));
+  };
+  return html`<p class="buttons folder-commands">
+    ${!isEmpty(page) && html`<${Action} needs=${missing(caller, ['write'], prefix)} kind="dangerous" onClick=${confirm}>Delete folder</${Action}>`}
+    <span class="muted" role="status">${report}</span></p>${dialog}`;
 }
 
 // Rows is one stop for the Tab key, so that the value is near. The arrow keys move within it.

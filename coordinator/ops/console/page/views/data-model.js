@@ -136,19 +136,29 @@ const ATTEMPTS = 3;
 // inDoubt holds the IDs of writes that may have been applied. The rejection of a later attempt does not change that.
 const inDoubt = new Set();
 
-// write applies an operation if the key still has the value seen, and otherwise throws a Problem with status 412.
+// ANY_VALUE stands for whichever value a key has.
+export const ANY_VALUE = {};
+
+// conditionOf returns the check that a key still has the value seen, and the words for its failure.
+function conditionOf(seen) {
+  if (seen === ANY_VALUE) return [{ exists: true }, 'The key no longer has a value.'];
+  return seen?.etag ? [{ etag: seen.etag }, 'The value has changed since you saw it.'] : [{ absent: true }, 'This key has a value.'];
+}
+
+// write applies an operation if the key still has the value seen, and otherwise throws a Problem with status 412. It
+// returns the new ETag, or undefined after a deletion.
 // All attempts use id as their Idempotency-Key. If the outcome stays unknown, the caller may use the id again.
 export async function write(key, seen, operation, id) {
-  const check = { key_base64: btoa(key), ...(seen?.etag ? { etag: seen.etag } : { absent: true }) };
-  const body = { checks: [check], then: [{ ...operation, key_base64: btoa(key) }] };
+  const [check, conflict] = conditionOf(seen);
+  const body = { checks: [{ ...check, key_base64: btoa(key) }], then: [{ ...operation, key_base64: btoa(key) }] };
   const owner = currentSession();
   for (let attempt = 1; ; attempt++) {
-    const { succeeded, problem } = await post('/v1/txn', { body, headers: { 'Idempotency-Key': id }, owner })
+    const { succeeded, results, problem } = await post('/v1/txn', { body, headers: { 'Idempotency-Key': id }, owner })
       .catch((error) => ({ problem: error }));
     if (!problem) {
       inDoubt.delete(id);
-      if (succeeded) return;
-      throw new Problem(412, 'precondition-failed', seen?.etag ? 'The value has changed since you saw it.' : 'This key has a value.');
+      if (succeeded) return results[0].etag;
+      throw new Problem(412, 'precondition-failed', conflict);
     }
     if (isUnknown(problem) || problem.code === 'in-progress') inDoubt.add(id);
     if (!inDoubt.has(id)) throw problem;
@@ -209,6 +219,49 @@ async function collectPage(prefix, after, parameters, signal) {
     next = last ? folderBelow(last) ?? last : undefined;
   }
   return { folders: [...folders].sort(), keys, next };
+}
+
+// MAX_COUNTED is the limit of one list.
+const MAX_COUNTED = 10000;
+
+// countKeys counts the keys with a prefix on the first page of a list. hasMore means that there are further pages.
+export async function countKeys(prefix, limit = MAX_COUNTED) {
+  const query = new URLSearchParams({ prefix_base64: btoa(prefix), limit, consistency: 'stale' });
+  const page = await getJSON(`/v1/kv?${query}`, { timeout: TIMEOUT });
+  return { keys: page.items.length, hasMore: member(page, 'next') !== undefined };
+}
+
+// deletePrefix deletes the keys with a prefix page by page, until signal ends. It calls onPage with the number so far.
+export async function deletePrefix(prefix, onPage, signal) {
+  const owner = currentSession();
+  for (let after = '', deleted = 0; after !== undefined && !signal.aborted;) {
+    const query = new URLSearchParams({ prefix_base64: btoa(prefix), ...(after && { after_base64: btoa(after) }) });
+    const page = await (await request('DELETE', `/v1/kv?${query}`, { timeout: TIMEOUT, owner })).json();
+    deleted += page.deleted;
+    after = member(page, 'next');
+    onPage(deleted, after === undefined);
+  }
+}
+
+// wholeName returns the typed text as a name of its own, or '' if scopeOf takes it as that already.
+export function wholeName(place) {
+  const typed = parseLabel(place.begins);
+  return typed === scopeOf(place) ? '' : typed;
+}
+
+// placeOfTyped returns the place that Enter opens: the typed key or folder within the open folder or, if only that
+// exists, the one whose whole name was typed.
+export async function placeOfTyped(caller, place) {
+  const { follow } = place, joined = scopeOf(place), whole = wholeName(place);
+  const isFolder = /[/:]$/.test(joined);
+  const exists = async (name) => {
+    if (missing(caller, [isFolder ? 'list' : 'read'], name)) return false;
+    return isFolder ? (await countKeys(name, 1)).keys > 0 : Boolean((await read(name)).etag);
+  };
+  // After an error, the view of the joined name reports it.
+  const isElsewhere = whole && await (async () => !await exists(joined) && exists(whole))().catch(() => false);
+  if (isFolder) return { prefix: isElsewhere ? whole : joined, follow };
+  return isElsewhere ? { prefix: folderOf(whole), key: whole, follow } : { ...place, key: joined, create: false };
 }
 
 // MAX_SILENCE is in seconds. A healthy stream delivers a bookmark every 10 s.

@@ -1,10 +1,10 @@
 // Data: keys like folders, and the value of one. Every write is conditional, so it cannot undo an unseen change.
 import { Problem, usePollLoop } from '../api.js';
 import { Action, Choice, Facts, Prose, bytes, html, partitionLink, seconds, sentence, useConfirm, useMemo, useRef, useState } from '../ui.js';
-import { dump, fromText, indentJSON, isJSON, label, parseLabel, shellWord, toArray, whyNotEditable } from './data-bytes.js';
+import { dump, fromText, indentJSON, isJSON, label, shellWord, toArray, whyNotEditable } from './data-bytes.js';
 import { Create, Editor, FileButton, Heading, commandLine, draftOf, formOf, useDraft, writeFile } from './data-editor.js';
 import { Crumbs, Keys } from './data-keys.js';
-import { TO_CHANGE, folderOf, grantsOf, linkTo, locate, missing, read, readPlace, scopeOf, write } from './data-model.js';
+import { ANY_VALUE, TO_CHANGE, folderOf, grantsOf, linkTo, locate, missing, read, readPlace, scopeOf, wholeName, write } from './data-model.js';
 
 export function Data({ status, caller, params }) {
   const [writes, setWrites] = useState(0); // the list is read again after each write of this page
@@ -35,7 +35,10 @@ function useValue(caller, key, isListStale) {
   const state = useRef({ value: null, begun: 0, shown: 0 }).current;
   const refresh = async (signal) => {
     const number = ++state.begun;
-    const value = await read(key, state.value, signal);
+    const value = await read(key, state.value, signal).catch((error) => {
+      if (error.status === 403) state.value = null; // the role may no longer see it
+      throw error;
+    });
     if (number < state.shown) return; // a later read was faster
     if (state.value && state.value.etag !== value.etag) isListStale.current = true;
     Object.assign(state, { value, shown: number });
@@ -56,28 +59,35 @@ function Value({ status, caller, place, onWrite, isListStale }) {
   const { key } = place;
   const { value, problem, refresh } = useValue(caller, key, isListStale);
   const [draft, setDraft] = useDraft(key);
-  const [done, setDone] = useState('');
+  const [done, setDone] = useState(null); // the report of the last write: { text, etag, before }
+
+  // A report ends for good when the page reads a value that is not the result of that write.
+  const isOutdated = done && value !== done.before && value?.etag !== done.etag;
+  if (isOutdated) setDone(null);
 
   // change runs a write, and shows the key as it is afterwards. useValue reports a read that fails.
-  const change = async (run, report) => {
-    const failure = await run().then(() => { setDone(report); onWrite(); }, (error) => error);
-    if (!failure || failure.status === 412) await refresh().catch(() => {});
+  const change = async (run, text) => {
+    const { etag, failure } = await run().then((written) => ({ etag: written }), (error) => ({ failure: error }));
+    if (!failure) onWrite();
+    const isRead = (!failure || failure.status === 412) && await refresh().then(() => true, () => false);
     if (failure) throw failure;
+    setDone({ text, etag, before: isRead ? undefined : value });
   };
-  const [ask, dialog] = useConfirm(({ run, report }, input, id) => change(() => run(input, id), report));
+  const [ask, dialog] = useConfirm(({ run, report }, input, id) => change(() => run(input, id), report),
+    ({ again }, { status: code }, revise) => code === 412 && value && html`<${Changed} value=${value} onContinue=${() => revise(again(value))} />`);
   const needs = missing(caller, TO_CHANGE, key);
   const button = (name, kind, onClick) => html`<${Action} needs=${needs} kind=${kind}
-    onClick=${() => { setDone(''); onClick(); }}>${name}</${Action}>`;
+    onClick=${() => { setDone(null); onClick(); }}>${name}</${Action}>`;
 
   let body = null;
   if (value && draft) body = html`<${Editor} name=${key} value=${value} draft=${draft} setDraft=${setDraft} change=${change} />`;
   else if (value?.etag) body = html`<${Content} name=${key} value=${value} />`;
   else if (value) body = html`<${Absent} place=${place} />`;
   return html`<header><${Heading} step="${Boolean(draft)} ${Boolean(value?.etag)}"><code>${label(key)}</code></${Heading}>
-      <p class="muted report" role="status">${done}</p>
+      <p class="muted report" role="status">${!isOutdated && done?.text}</p>
       ${value && !draft && html`<div class="buttons">${value.etag ? html`
         ${!whyNotEditable(value) && button('Edit', 'primary', () => setDraft(draftOf(value)))}
-        <${FileButton} needs=${needs} onFile=${(file) => { setDone(''); ask(replacement(key, value, file)); }}>
+        <${FileButton} needs=${needs} onFile=${(file) => { setDone(null); ask(replacement(key, value, file)); }}>
           Replace</${FileButton}>
         ${button('TTL', '', () => ask(expiry(key, value)))}
         ${button('Delete', 'dangerous', () => ask(removal(key, value)))}`
@@ -93,10 +103,22 @@ function Value({ status, caller, place, onWrite, isListStale }) {
     ${dialog}`;
 }
 
-// Absent offers the typed text as a whole key, if Enter has looked for it in the open folder.
+// PREVIEW is how many characters of a value a dialog shows.
+const PREVIEW = 200;
+
+// Changed lets a dialog continue after a conflict. It shows the new value, which the dialog may cover.
+function Changed({ value, onContinue }) {
+  if (!value.etag) return html`<p class="hint">It was deleted, or has expired.</p>`;
+  const { text, data } = value;
+  const preview = text ? text.slice(0, PREVIEW) + (text.length > PREVIEW ? '…' : '') : bytes(data.length);
+  return html`<div class="notice"><p>It is now:</p><pre tabindex="0" role="region" aria-label="The new value">${preview}</pre>
+    <p class="buttons"><button type="button" class="button" onClick=${onContinue}>Continue with the new value</button></p></div>`;
+}
+
+// Absent offers the typed text as a whole key, if Enter has found neither that nor the key in the open folder.
 function Absent({ place }) {
-  const typed = parseLabel(place.begins);
-  const isInFolder = typed && typed !== place.key && scopeOf(place) === place.key;
+  const typed = wholeName(place);
+  const isInFolder = typed && scopeOf(place) === place.key;
   return html`<p class="muted hint">This key has no value.
     ${isInFolder && html` <a class="plain" href=${linkTo({ prefix: folderOf(typed), key: typed, follow: place.follow })}>
       Open <code>${label(typed)}</code> instead</a>`}</p>`;
@@ -137,19 +159,24 @@ function download(key, { data, encoding }) {
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
-// The questions for Confirm. Each keeps the value that the user saw when the dialog opened.
+// The questions for Confirm. Each keeps the value that the user saw when the dialog opened. After a conflict,
+// again(value) returns the question for the new value.
 
 const onlyIf = ({ etag }) => `Done only if the ETag is still ${etag}.`;
 
+// A new TTL destroys no value, so its second attempt accepts any. Otherwise a busy counter could never get one.
 const expiry = (key, seen) => ({
+  again: () => expiry(key, ANY_VALUE),
   title: 'Change the TTL', report: 'The TTL is changed.', action: 'Set',
-  field: { label: 'The value expires in', value: '1h', unit: 'such as 30s, 15m, 24h or none', required: true },
-  effects: (ttl) => [ttl.trim() === 'none' ? 'The value does not expire.' : 'After this time the key has no value.', onlyIf(seen)],
-  command: (ttl) => commandLine('touch', ['--if-match', seen.etag], key, shellWord(fromText(ttl.trim()))),
+  field: { label: 'The value expires in', value: '1h', unit: 'such as 30s, 24h or none', required: true },
+  effects: (ttl) => [ttl.trim() === 'none' ? 'The value does not expire.' : 'After this time the key has no value.',
+    seen.etag ? onlyIf(seen) : 'Done even if the value changes again.'],
+  command: (ttl) => commandLine('touch', seen.etag ? ['--if-match', seen.etag] : [], key, shellWord(fromText(ttl.trim()))),
   run: (ttl, id) => write(key, seen, { op: 'touch', ttl: ttl.trim() }, id),
 });
 
 const removal = (key, seen) => ({
+  again: (value) => removal(key, value),
   title: 'Delete this key?', report: 'Deleted.', action: 'Delete', danger: true,
   effects: [`${label(key)} has no value afterwards. This cannot be undone.`, onlyIf(seen)],
   command: commandLine('delete', ['--if-match', seen.etag], key),
@@ -157,6 +184,7 @@ const removal = (key, seen) => ({
 });
 
 const replacement = (key, seen, file) => ({
+  again: (value) => replacement(key, value, file),
   title: 'Replace this value?', report: 'Replaced.', action: 'Replace',
   effects: [
     `${label(key)} gets the bytes of ${file.name}: ${bytes(file.size)}.`,
@@ -166,6 +194,6 @@ const replacement = (key, seen, file) => ({
     if (seen.encoding === 'gzip' && !file.data?.startsWith('\x1f\x8b')) {
       throw new Problem(400, 'bad-format', 'Readers expect gzip, and this file is not compressed. Run `gzip` on it first.');
     }
-    await writeFile(key, seen, file, seen, id);
+    return writeFile(key, seen, file, seen, id);
   },
 });

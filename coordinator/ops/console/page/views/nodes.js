@@ -33,7 +33,7 @@ export const since = (status, time) => seconds(Date.parse(status.time) - Date.pa
 const watchesOf = (n) => (n.stats?.max_watches ? n.stats.watches ?? 0 : undefined);
 
 export function Nodes({ status, caller, params }) {
-  const [button, dialog] = useCommands(caller);
+  const [button, dialog] = useCommands(status, caller);
   const [filter, setFilter] = useState('');
   const many = status.nodes.length > MANY_NODES;
   const all = sorted(status.nodes), worstFirst = all.toSorted((a, b) => !severityOf(status, a) - !severityOf(status, b));
@@ -136,9 +136,9 @@ function TimeLeft({ m }) {
   return m.progress.wait_reason ? 'waiting' : known(m.time_left, (s) => `${seconds(s * 1000)} left`);
 }
 
-export function MovesHeading({ status: { moves, planned_moves: planned, rebalance } }) {
+export function MovesHeading({ status: { moves, planned_moves: planned, moves_throttled: isThrottled, rebalance } }) {
   return html`<span class="muted">${moves.length ? count(moves.length) : 'none'} under way${planned > 0 && `, ${count(planned)} planned`}
-    ${rebalance.paused && html`, <span class="old">paused</span>`}</span>`;
+    ${rebalance.paused && html`, <span class="old">paused</span>`}${isThrottled && ', waiting for the throttle'}</span>`;
 }
 
 // MoveTable shows moves. With button, it also shows their reasons, rates and commands.

@@ -79,9 +79,11 @@ function Served({ status }) {
   const row = (name, n, of, unit, to, severity = 'warn') => [
     name, html`<a href=${to}><b>${count(n)}</b> of ${count(of)} ${unit}</a>`, n < of ? severity : '',
   ];
+  const requests = (name, n, show) => (served.closed ? [name, 'closed to clients']
+    : row(name, n, served.partitions, 'partitions', link('partitions', { show }), 'bad'));
   return html`<${Facts} kind="facts works muted" of=${[
-    row('Reads', served.readable, served.partitions, 'partitions', link('partitions', { show: served.readable < served.partitions ? 'none' : '' }), 'bad'),
-    row('Writes', served.writable, served.partitions, 'partitions', link('partitions'), 'bad'),
+    requests('Reads', served.readable, served.readable < served.partitions ? 'unavailable' : ''),
+    requests('Writes', served.writable, ''),
     row('Replicas', served.replicas_in_sync, served.replicas, 'in sync', link('partitions')),
     row('Nodes', nodes.filter(isLive).length, nodes.length, 'live', link('nodes')),
     row('Coordinators', coordinators.filter((c) => !['unreachable', 'empty'].includes(c.state)).length, coordinators.length,
@@ -102,9 +104,13 @@ function sizeOf(load) {
 // backupAge counts from the cluster time, which backups carry, because the server's own clock may be wrong.
 const backupAge = (status, time) => since(status.cluster.time ? status.cluster : status, time);
 
+// unknownAge replaces an age that the map cannot tell, because the nodes keep working while no coordinator records it.
+const unknownAge = (status, time) => html`<b>unknown</b>${time && `; recorded ${backupAge(status, time)} ago`}`;
+
 // windowRow shows the times to which the continuous backup can restore the cluster.
 function windowRow(status) {
   const { window_from: from, newest_point: to } = status.backups.continuous;
+  if (status.backups.stale) return ['Restorable', unknownAge(status, to)];
   const problem = status.findings.find((f) => ['backup-behind', 'backup-gap'].includes(f.code) && f.severity !== 'info');
   const bounds = from
     ? html`<span title="${from} to ${to}"><b>${backupAge(status, from)}</b> to <b>${backupAge(status, to)}</b> ago</span>`
@@ -115,6 +121,7 @@ function windowRow(status) {
 function standbyRow(status) {
   const { standby, findings } = status;
   const severity = SEVERITIES[findings.find((f) => f.code.startsWith('standby-'))?.severity];
+  if (standby.stale) return ['Standby lag', unknownAge(status, standby.time), severity];
   return ['Standby lag', standby.time ? html`<b>${backupAge(status, standby.time)}</b>` : 'loading a base backup', severity];
 }
 
@@ -122,6 +129,7 @@ function backupRow(status) {
   const { backups, findings } = status, last = backups?.last;
   if (!backups) return ['Last backup', 'none scheduled'];
   const severity = SEVERITIES[findings.find((f) => ['backup-failed', 'backup-overdue'].includes(f.code))?.severity];
+  if (backups.stale) return ['Last backup', unknownAge(status, last?.time), severity];
   return ['Last backup', last ? html`<span title=${last.name}><b>${backupAge(status, last.time)}</b> ago</span>` : html`<b>none yet</b>`, severity];
 }
 

@@ -5,7 +5,7 @@ const MARGIN = 44; // the space for the row numbers
 const LARGEST = 34; // the largest size of a cell with its gap
 
 // FILLED is the height of a cell's colour: a cell is as full as the partition has replicas, so colour is not the only cue.
-const FILLED = { few: 2 / 3, blocked: 1 / 3 };
+const FILLED = { 'under-replicated': 2 / 3, 'read-only': 1 / 3 };
 
 // layoutOf returns the number of columns, a power of two like that of the cells, and the size of a cell.
 function layoutOf(cells, width) {
@@ -26,7 +26,7 @@ function pathsOf(kinds, { size, corner }) {
     const [x, y] = corner(id).map(round), h = round(size * (size < 6 ? 1 : FILLED[kind] ?? 1));
     if (h < s) add('sync', `M${x} ${y}h${s}v${s}h-${s}z`);
     add(kind, `M${x} ${round(y + s - h)}h${s}v${h}h-${s}z`);
-    if (kind === 'none' && size >= 6) add('slash', `M${x} ${y}l${s} ${s}`);
+    if (kind === 'unavailable' && size >= 6) add('slash', `M${x} ${y}l${s} ${s}`);
   });
   return paths;
 }
@@ -78,8 +78,9 @@ const WIDTH = 345, BOX = 68, ROW = 52;
 
 // RequestPath draws the client, the node that receives the request, the primary, and the secondaries of a write.
 // entry is the receiving node. A stop is a name, a role and a class.
-export function RequestPath({ entry, p, live }) {
-  const primary = [p.primary || 'none', live.has(p.primary) ? 'primary' : 'no primary', live.has(p.primary) ? 'primary' : 'down'];
+export function RequestPath({ entry, p, live, isServed }) {
+  let primary = [p.primary || 'none', 'no primary', 'down'];
+  if (live.has(p.primary)) primary = isServed ? [p.primary, 'primary', 'primary'] : [p.primary, 'rejects', 'down'];
   const stops = [['client'], ...(entry === p.primary ? [] : [[entry, 'forwards']]), primary];
   const others = [...p.replicas.filter((id) => id !== p.primary), ...p.learners].map((id) => {
     if (!live.has(id)) return [id, 'down', 'down'];
@@ -99,6 +100,6 @@ export function RequestPath({ entry, p, live }) {
     <defs><marker id="head" viewBox="0 0 6 6" refX="1" refY="3" markerWidth="4" markerHeight="4" orient="auto">
       <path d="M0 0 L6 3 L0 6 z" /></marker></defs>
     ${stops.map((stop, i) => [box(i * step, middle, stop), i > 0 && arrow((i - 1) * step, middle, i * step, middle, stop[2])])}
-    ${others.map((stop, i) => [box(last + step, i * ROW, stop), arrow(last, middle, last + step, i * ROW, stop[2])])}
+    ${others.map((stop, i) => [box(last + step, i * ROW, stop), arrow(last, middle, last + step, i * ROW, isServed ? stop[2] : 'down')])}
   </svg>`;
 }

@@ -8,23 +8,27 @@ import { SLOTS, locate } from './data-model.js';
 import { routeOf } from './nodes.js';
 import { Grid, RequestPath } from './partition-drawings.js';
 
-// The states of a partition, the worst first.
-const STATES = { none: 'no primary', blocked: 'no writes', few: 'fewer replicas', moving: 'moving', sync: 'in sync' };
+// The states of a partition, the worst first. All but the last two are conditions that the server states.
+const STATES = {
+  unavailable: 'serves nothing', 'read-only': 'no writes', damaged: 'damaged', 'under-replicated': 'fewer replicas', moving: 'moving', sync: 'in sync',
+};
+const SEVERITY = { unavailable: 'bad', 'read-only': 'bad', damaged: 'bad', 'under-replicated': 'warn' };
 const SHADES = [0, 1, 2, 3, 4, 5, 6];
 const MEASURES = { requests: perSecond, bytes };
 const PAGE = 12;
 
-// rowsOf joins the map, the nodes' states, the moves and the load. A replica on a dead node does not count, even if the map
-// still has it: without coordinators, the map cannot change.
+// rowsOf joins the map, the conditions, the moves and the load.
 function rowsOf(map, status, live, load) {
-  const wanted = status.cluster.settings.replication_factor;
+  const impaired = new Map((status.impaired ?? []).flatMap((group) => group.partitions.map((id) => [id, group])));
   const moves = new Map(status.moves.map((m) => [m.partition, m]));
   return map.partitions.map((p) => {
-    const inSync = p.replicas.filter((id) => live.has(id)), move = moves.get(p.id);
-    let state = move ? 'moving' : 'sync';
-    if (inSync.length < wanted) state = inSync.length < p.min_in_sync ? 'blocked' : 'few';
-    if (!live.has(p.primary)) state = 'none';
-    return { ...p, inSync, move, state, keys: load?.keys[p.id], bytes: load?.bytes[p.id], requests: load?.requests[p.id] };
+    const move = moves.get(p.id);
+    const healthy = move ? { condition: 'moving', detail: `In sync. Moving: ${routeOf(move)}.` } : { condition: 'sync', detail: 'All replicas are in sync.' };
+    const { condition: state, detail } = impaired.get(p.id) ?? healthy;
+    return {
+      ...p, state, detail, inSync: p.replicas.filter((id) => live.has(id)), isPrimaryDown: !live.has(p.primary),
+      keys: load?.keys[p.id], bytes: load?.bytes[p.id], requests: load?.requests[p.id],
+    };
   });
 }
 
@@ -32,7 +36,7 @@ export function Partitions({ status, params }) {
   const map = usePartitions(status), load = useLoad(status, hasKeys(status)).data;
   const live = new Set(status.nodes.filter(isLive).map((n) => n.id));
   const rows = useMemo(() => (map.data ? rowsOf(map.data, status, live, load) : []),
-    [map.data, load, [...live].join(), status.moves.map((m) => m.partition).join()]);
+    [map.data, load, JSON.stringify([[...live], status.impaired, status.moves.map((m) => m.partition)])]);
   const { partitions, replication_factor: wanted, min_in_sync: needed } = status.cluster.settings;
   const heading = html`<h1>${plural(partitions, 'partition')}${' '}
     <span class="muted">with ${plural(wanted, 'replica')} each; a write needs ${needed} in sync</span></h1>`;
@@ -95,7 +99,7 @@ const nodeLinks = (ids) => (ids.length ? ids.toSorted(naturally).map((id, i) => 
 
 // columnsOf returns what both the list and the panel show about a partition.
 const columnsOf = (status) => [
-  ['Primary', (p) => (p.primary ? html`${nodeLink(p.primary)}${p.state === 'none' && html` <span class="muted">down</span>`}` : '–')],
+  ['Primary', (p) => (p.primary ? html`${nodeLink(p.primary)}${p.isPrimaryDown && html` <span class="muted">down</span>`}` : '–')],
   ['Secondaries', (p) => nodeLinks(secondariesOf(p)), 'wide'],
   ['Not in sync', (p) => nodeLinks(laggardsOf(p)), 'wide'],
   ['Epoch', (p) => p.epoch, 'number wide'],
@@ -113,30 +117,34 @@ function List({ status, rows, params, selected }) {
       <span class="muted">${count(limit)} of ${count(rows.length)}</span></p>`}`;
 }
 
+const isServed = (status, p) => p.state !== 'unavailable' && !status.served.closed;
+
+// stepsOf describes what happens to a read and to a write.
+function stepsOf(status, p) {
+  if (status.served.closed) return ['Reads and writes fail, because the cluster is closed to clients.'];
+  if (!isServed(status, p)) return ['Reads and writes fail.'];
+  if (p.isPrimaryDown) return ['Reads and writes wait for a new primary.'];
+  return [
+    secondariesOf(p).includes(status.via) ? `${status.via} serves a read itself, while it has a grant from ${p.primary}.` : `${p.primary} serves a read.`,
+    p.state === 'read-only' ? 'A write fails.' : `A write is acknowledged when it is on the disk of ${list(p.inSync.toSorted(naturally))}.`,
+  ];
+}
+
 function Details({ status, p, live, located, name }) {
-  const { partitions, replication_factor: wanted } = status.cluster.settings, slots = SLOTS / partitions;
-  const [severity, text] = {
-    none: ['bad', 'No live primary. Reads and writes fail.'],
-    blocked: ['bad', `${p.inSync.length} of ${wanted} replicas in sync. Writes fail${hasKeys(status) ? ', and lists and transactions can fail too' : ''}.`],
-    few: ['warn', `${p.inSync.length} of ${wanted} replicas in sync.`],
-    moving: ['', `In sync. Moving: ${p.move && routeOf(p.move)}.`],
-    sync: ['', 'All replicas are in sync.'],
-  }[p.state];
-  const reader = secondariesOf(p).includes(status.via) ? `${status.via} serves a read itself, while it has a grant from ${p.primary}.`
-    : `${p.primary} serves a read.`;
+  const slots = SLOTS / status.cluster.settings.partitions;
   return html`<h2>partition-${p.id}</h2>
-    <p class="state ${severity}">${text}</p>
+    <p class="state ${SEVERITY[p.state] ?? ''}">${p.detail}</p>
     <${Facts} of=${[
       ...columnsOf(status).map(([heading, cell]) => [heading, cell(p)]),
       ['Hash slots', slots > 1 ? `${count(p.id * slots)} to ${count((p.id + 1) * slots - 1)}` : count(p.id)],
     ]} />
     <h3>${located ? html`A request for <code>${name}</code>` : 'A request for one of its keys'}</h3>
-    <${RequestPath} entry=${live.has(status.via) ? status.via : 'any node'} p=${p} live=${live} />
+    <${RequestPath} entry=${live.has(status.via) ? status.via : 'any node'} p=${p} live=${live}
+      isServed=${isServed(status, p)} />
     <ul class="steps muted" aria-live=${located ? 'polite' : 'off'}>
       ${located && html`<li>${located.tag ? html`The hash tag <code>${label(located.tag)}</code>` : 'The key'} has slot ${count(located.slot)},
         ${' '}in partition-${p.id}.</li>`}
-      ${hasKeys(status) && p.state !== 'none' && html`<li>${reader}</li>
-        <li>A write ${p.state === 'blocked' ? 'gets 503' : `is acknowledged when it is on the disk of ${list(p.inSync.toSorted(naturally))}`}.</li>`}
+      ${hasKeys(status) && stepsOf(status, p).map((step) => html`<li>${step}</li>`)}
     </ul>
     <p class="more"><a href=${link('events', { about: `partition-${p.id}` })}>Events of this partition</a></p>`;
 }

@@ -1,6 +1,6 @@
 // Traffic: the requests of the last hour, with failovers, restarts and moves as marks. uPlot draws the charts.
 import { useDark, usePoll } from '../api.js';
-import { clock, count, html, known, millis, perSecond, rate, sentence, sum, without } from '../ui.js';
+import { clock, count, html, known, list, millis, perSecond, rate, sentence, sum, without } from '../ui.js';
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from '../ui.js';
 
 const STEP = 10; // seconds between two values
@@ -47,20 +47,25 @@ export function Traffic({ status, events }) {
     const total = STEP * sum(s[name]), data = s.time.map((t, step) => sum(FAILURES.slice(i).map(([other]) => s[other][step])) || null);
     return { name: code, data, colour, reading: total > 0 && (hovered === null ? count(total) : perSecond(s[name][hovered])) };
   });
+
+  // none is the note of an empty chart. It claims nothing about removed nodes, whose history the server may lack.
+  const removed = traffic?.removed_nodes ?? [];
+  const none = (text, complete = text) => (removed.length ? `${text} at the other nodes` : complete);
   const latency = (kind, title) => html`<${Chart} ...${shared} title=${title} log
-    note=${traffic && !s[`${kind}_p50`].some(Boolean) && `No ${kind}s`}
+    note=${traffic && !s[`${kind}_p50`].some(Boolean) && none(`No ${kind}s`)}
     lines=${[line('p50', s[`${kind}_p50`], 'muted', millis), line('p99', s[`${kind}_p99`], 'accent', millis)]} />`;
 
   let period = minutes === 60 ? 'last hour' : `last ${minutes} minutes`;
   if (hovered !== null) period = `at ${clock(s.time[hovered] * 1000)}`;
   period += without(traffic?.missing_nodes);
+  if (removed.length) period += `, may lack the removed ${removed.length > 1 ? 'nodes' : 'node'} ${list(removed)}`;
   if (problem && !traffic) period = sentence(problem.detail);
   return html`<section><div class="heading"><h2>Requests <span class="muted">${period}</span></h2>
       <p class="marks muted"><i class="failover" /> failover <i class="restart" /> restart <i class="move" /> moves</p></div>
     <div class="charts">
-      <${Chart} ...${shared} title="Served per second" note=${traffic && !sum(s.reads) && !sum(s.writes) && 'No requests yet'}
+      <${Chart} ...${shared} title="Served per second" note=${traffic && !sum(s.reads) && !sum(s.writes) && none('No requests', 'No requests yet')}
         lines=${[line('writes', s.writes, 'muted', rate), line('reads', s.reads, 'accent', rate)]} />
-      <${Chart} ...${shared} title="Failed" bars lines=${failures} note=${traffic && !failures.some((l) => l.reading) && 'None'} />
+      <${Chart} ...${shared} title="Failed" bars lines=${failures} note=${traffic && !failures.some((l) => l.reading) && none('None')} />
       ${latency('read', 'Read latency')}${latency('write', 'Write latency')}
     </div></section>`;
 }
