@@ -94,7 +94,7 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	p.waitForText("dialog[open] .command", "holdfast moves pause")
 	p.click("dialog button[value=no]", "")
 
-	done(p, "Throttle", "holdfast moves throttle 512KiB", "0.5")
+	done(p, "Throttle", "holdfast moves throttle 64KiB", "0.0625") // so the moves last until they are cancelled
 	done(p, "Pause", "holdfast moves pause")
 	done(p, "Drain", "holdfast drain n4")
 	p.waitForText("aside h2", "draining")
@@ -105,8 +105,8 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	if !moves.Rebalance.Paused {
 		t.Error("rebalancing is not paused, want a pause")
 	}
-	if got := moves.Rebalance.Throttle; got != 512<<10 {
-		t.Errorf("got a throttle of %d bytes per second, want %d", got, 512<<10)
+	if got := moves.Rebalance.Throttle; got != 64<<10 {
+		t.Errorf("got a throttle of %d bytes per second, want %d", got, 64<<10)
 	}
 	if len(moves.Moves) > 0 {
 		t.Errorf("got the moves %+v, want none during the pause", moves.Moves)
@@ -119,7 +119,6 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 		const percent = parseInt(row.querySelector('.progress').innerText);
 		return percent > (row.firstSeen ||= percent) && percent < 99;
 	})`)
-	done(p, "Throttle", "holdfast moves throttle 64KiB", "0.0625") // so the moves last until they are cancelled
 	p.inspect("nodes")
 
 	p.openView("Partitions")

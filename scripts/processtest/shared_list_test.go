@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chromedp/cdproto/input"
 	"github.com/chromedp/chromedp"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -68,26 +67,6 @@ func (a *webApp) open(b *browser) listTab { return listTab{b.openForeign(a.origi
 func (p listTab) add(text string) {
 	p.t.Helper()
 	p.fill("#add input", text+"\r")
-}
-
-// fill types a text over what a field has. Unlike tab.fill, it sends each character with its keydown event, as a
-// keyboard does, so a handler that cancels the event also suppresses the character.
-func (p listTab) fill(selector, text string) {
-	p.t.Helper()
-	p.tab.fill(selector, "")
-	for _, r := range text {
-		key := string(r)
-		if r == '\r' {
-			key = "Enter"
-		}
-		for _, event := range []input.DispatchKeyEventParams{
-			{Type: "keyDown", Key: key, Text: string(r)},
-			{Type: "keyUp", Key: key},
-		} {
-			_, err := chromedp.Call(p.ctx, input.DispatchKeyEvent, event)
-			must(p.t, err)
-		}
-	}
 }
 
 // waitUntilInWindow waits until an element with a text is completely in the window, without scrolling.
@@ -346,7 +325,7 @@ func TestSharedListShowsWarningsOfLongList(t *testing.T) {
 	p.fill("li .text", "Mine")
 	_, err = keys.Put(t.Context(), "list/00", []byte("Theirs"))
 	must(t, err)
-	p.do(chromedp.KeyEvent("\r"))
+	p.press("\r")
 	p.waitUntilInWindow("#notice", "“Mine” was not saved")
 
 	p.beginOutage()
