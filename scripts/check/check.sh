@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the stages of a check. docs/internals/development.md says when to use which.
+# Runs the stages of a check. docs/internals/testing.md says when to use which.
 #
 #   scripts/check/check.sh test         quick; needs Go, git and make
 #   scripts/check/check.sh ci           before a change lands; skips what this machine cannot run, unless CI is set
@@ -97,7 +97,7 @@ quick() {
   step "random walk" "damaged disks lose nothing" scripts/check/test.sh walk -search "$walk"
   step "kill -9" "a real node dies, and no write is lost" scripts/check/test.sh kill
   echo
-  echo "All passed in $SECONDS s. There is more, as docs/internals/development.md describes:"
+  echo "All passed in $SECONDS s. There is more, as docs/internals/testing.md describes:"
   echo "  make ci       before a change lands: race detector, linter, faults, browser"
   echo "  make nightly  the same for longer, after changes to replication or storage"
 }

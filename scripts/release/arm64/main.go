@@ -1,6 +1,6 @@
 // Command arm64 runs a node on an emulated arm64 machine with pages of 16 KiB, in a cluster with two nodes of this
 // machine. It moves data directories and backups between the machines in both directions. make arm64-test runs it in a
-// network namespace of its own. docs/internals/development.md describes what it checks.
+// network namespace of its own. docs/internals/testing.md describes what it checks.
 package main
 
 import (
