@@ -38,10 +38,15 @@ func python(t *testing.T, version string, moduleAndArgs ...string) []string {
 // The tests in the client's directory cover what only Python has, such as forks, and the examples of its page.
 func TestPython(t *testing.T) {
 	t.Parallel()
+
+	// Beside the large values of these tests, a scenario's resumed watch may get a resync.
+	own := &sharedCluster{isSecure: true}
+	t.Cleanup(func() { must(t, own.close()) })
+
 	for _, version := range []string{oldestPython, newestPython} {
 		t.Run(version, func(t *testing.T) { // both runs use the keys of the examples, so they are not parallel
 			args := python(t, version, "pytest", pythonProject+"/tests/cluster")
-			c := secure.get(t)
+			c := own.get(t)
 			tokenFile := filepath.Join(t.TempDir(), "token")
 			must(t, os.WriteFile(tokenFile, []byte(createToken(t, c, "1h")), 0o600))
 
