@@ -1,6 +1,7 @@
 import asyncio
 import json
 import random
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler
@@ -128,6 +129,18 @@ def test_closing_ends_blocked_iteration(connect: Connect, closed: str) -> None:
             (watch if closed == "watch" else store).close()
             # Without the interruption, the silence would end the read only after 25 s.
             assert type(rest.exception(20)) is (type(None) if closed == "watch" else holdfast.Rejected)
+
+
+def test_loop_without_context_frees_its_connection(connect: Connect) -> None:
+    disconnected = threading.Event()
+
+    def await_disconnect(handler: BaseHTTPRequestHandler) -> None:
+        stay_silent(handler)
+        disconnected.set()
+
+    with fake_node(stream(SYNCED, then=await_disconnect)) as node:
+        assert any(event.type == "synced" for event in connect(node.url).watch(""))
+        assert disconnected.wait(PATIENCE)
 
 
 def test_cancelled_read_resumes() -> None:

@@ -333,7 +333,7 @@ class AsyncClient:
             initial=initial,
             renewals=renewals,
             whole_transactions=whole_transactions,
-            cursor=cursor,
+            cursor=cursor or None,
         )
 
     def mirror(self, prefix: str = "", *, renewals: bool = True) -> AsyncMirror:

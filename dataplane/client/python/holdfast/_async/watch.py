@@ -62,6 +62,7 @@ class AsyncWatch:
         self._pid = os.getpid()
         self._closed = AsyncFlag()
         self._is_reading = False
+        self._is_entered = False
 
         self._progress = Progress(cursor)
         self._pending: deque[Event] = deque()
@@ -82,14 +83,19 @@ class AsyncWatch:
         return self._cursor
 
     async def __aenter__(self) -> Self:
+        self._is_entered = True
         await self._read(until_started=True)
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
-    def __aiter__(self) -> Self:
-        return self
+    async def __aiter__(self) -> AsyncIterator[Event]:
+        try:
+            while event := await anext(self, None):
+                yield event
+        finally:
+            await self._end_loop()
 
     async def __anext__(self) -> Event:
         await self._read()
@@ -105,15 +111,18 @@ class AsyncWatch:
 
     async def batches(self) -> AsyncIterator[list[Event]]:
         """Yields the events in lists that never split a message, for applications that apply them atomically."""
-        while True:
-            await self._read()
-            if not self._pending:
-                return
+        try:
+            while True:
+                await self._read()
+                if not self._pending:
+                    return
 
-            events = list(self._pending)
-            self._pending.clear()
-            self._cursor = self._progress.cursor
-            yield events
+                events = list(self._pending)
+                self._pending.clear()
+                self._cursor = self._progress.cursor
+                yield events
+        finally:
+            await self._end_loop()
 
     async def aclose(self) -> None:
         """Ends the watch."""
@@ -124,6 +133,11 @@ class AsyncWatch:
             await self._close_stream()
         elif stream := self._stream:
             stream.interrupt()  # the reader then closes the stream
+
+    async def _end_loop(self) -> None:
+        """Frees the connection if no context will. A later loop resumes from the cursor."""
+        if not self._is_entered and not self._is_reading and self._pid == os.getpid():
+            await self._close_stream()
 
     async def _read(self, until_started: bool = False) -> None:
         """Waits until there are pending events. If the watch is closed, there are none."""

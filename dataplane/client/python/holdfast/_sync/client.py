@@ -331,7 +331,7 @@ class Client:
             initial=initial,
             renewals=renewals,
             whole_transactions=whole_transactions,
-            cursor=cursor,
+            cursor=cursor or None,
         )
 
     def mirror(self, prefix: str = "", *, renewals: bool = True) -> Mirror:

@@ -63,6 +63,7 @@ class Watch:
         self._pid = os.getpid()
         self._closed = Flag()
         self._is_reading = False
+        self._is_entered = False
 
         self._progress = Progress(cursor)
         self._pending: deque[Event] = deque()
@@ -83,14 +84,19 @@ class Watch:
         return self._cursor
 
     def __enter__(self) -> Self:
+        self._is_entered = True
         self._read(until_started=True)
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def __iter__(self) -> Self:
-        return self
+    def __iter__(self) -> Iterator[Event]:
+        try:
+            while event := next(self, None):
+                yield event
+        finally:
+            self._end_loop()
 
     def __next__(self) -> Event:
         self._read()
@@ -106,15 +112,18 @@ class Watch:
 
     def batches(self) -> Iterator[list[Event]]:
         """Yields the events in lists that never split a message, for applications that apply them atomically."""
-        while True:
-            self._read()
-            if not self._pending:
-                return
+        try:
+            while True:
+                self._read()
+                if not self._pending:
+                    return
 
-            events = list(self._pending)
-            self._pending.clear()
-            self._cursor = self._progress.cursor
-            yield events
+                events = list(self._pending)
+                self._pending.clear()
+                self._cursor = self._progress.cursor
+                yield events
+        finally:
+            self._end_loop()
 
     def close(self) -> None:
         """Ends the watch."""
@@ -125,6 +134,11 @@ class Watch:
             self._close_stream()
         elif stream := self._stream:
             stream.interrupt()  # the reader then closes the stream
+
+    def _end_loop(self) -> None:
+        """Frees the connection if no context will. A later loop resumes from the cursor."""
+        if not self._is_entered and not self._is_reading and self._pid == os.getpid():
+            self._close_stream()
 
     def _read(self, until_started: bool = False) -> None:
         """Waits until there are pending events. If the watch is closed, there are none."""

@@ -111,6 +111,19 @@ def test_client_certificate(connect: Connect, p: str) -> None:
         connect(nodes(), ca_file=ca).get(p)
 
 
+def test_empty_key_or_etag_is_rejected(store: Client, p: str) -> None:
+    store.put(p, "1")
+    with pytest.raises(holdfast.Rejected):
+        store.delete("")
+    with pytest.raises(holdfast.Rejected):
+        store.batch([op.delete(p, if_match="")])
+    with pytest.raises(holdfast.Rejected):
+        store.transact([check.etag(p, "")], [op.delete(p)])
+    with pytest.raises(holdfast.Rejected):
+        store.transact(then=[op.delete(p, if_match='"0badcafe-1"')])
+    assert store.get(p)
+
+
 def test_bounds(store: Client, p: str) -> None:
     def take(*checks: holdfast.Check) -> bool:
         return store.transact(checks, [op.increment(p, -1)]).succeeded
