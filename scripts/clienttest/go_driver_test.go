@@ -66,7 +66,8 @@ func runGoDriver() error {
 	defer c.Close()
 
 	d := &goDriver{client: c}
-	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
+	in := json.NewDecoder(os.Stdin)
+	out := json.NewEncoder(os.Stdout)
 	for last := (response{}); ; {
 		var r request
 		if err := errors.Join(out.Encode(last), in.Decode(&r)); errors.Is(err, io.EOF) {

@@ -297,7 +297,8 @@ func TestExpiringToken(t *testing.T) {
 
 		replaceToken("hf_outdated")
 		d := l.start(t, config{nodes: urlsOf(c), ca: filepath.Join(c.ClientCerts, "ca.crt"), tokenFile: file})
-		lasting, expiring := createToken(t, c, "1h"), createToken(t, c, "6s")
+		lasting := createToken(t, c, "1h")
+		expiring := createToken(t, c, "6s")
 		replaceToken(expiring)
 		d.call("get", `"key":"@a"`).returns("null")
 		d.startWatch()
@@ -446,7 +447,8 @@ func TestLockResponseAfterTTL(t *testing.T) {
 	t.Parallel()
 	forEachLanguage(t, func(t *testing.T, l language) {
 		d, p, other := l.connectThroughProxies(t, 0)
-		applied, release := make(chan struct{}, 1), make(chan struct{})
+		applied := make(chan struct{}, 1)
+		release := make(chan struct{})
 		p.failNextWrites(slices.Repeat([]fault{holdResponses(applied, release)}, 100)...)
 
 		d.send("try_lock", `"name":"@{report}","ttl_ms":1500`)
