@@ -81,6 +81,17 @@ describe("a client", { concurrency: true }, () => {
     assert.equal((await (await get()).blob()).type, "application/x-www-form-urlencoded");
   });
 
+  it("reuses its connections", async (t) => {
+    const sockets = new Set();
+    function count(request, response) {
+      sockets.add(request.socket);
+      response.writeHead(200, { "Holdfast-Node": "n1", "Content-Length": 1 }).end("v");
+    }
+    const client = new Holdfast(await proxy(t, count));
+    for (let i = 0; i < 20; i++) await client.get("reused");
+    assert.ok(sockets.size <= 2, `${sockets.size} connections`); // the last one may not be free yet at the next call
+  });
+
   it("rejects arguments that fetch would garble or ignore", async () => {
     for (const args of [["k", {}], ["k"], ["..", "v"], [undefined, "v"], ["k", "v", { etag: "x" }]]) {
       await assert.rejects(store.put(...args), TypeError);

@@ -642,13 +642,18 @@ class Attempt {
 
   /** @param {Response} response */
   async readAll(response) {
-    if (!response.body || response.headers.get("Content-Length") === "0") return new Uint8Array();
+    const length = Number(response.headers.get("Content-Length") ?? NaN);
+    if (!response.body || length === 0) return new Uint8Array();
 
+    // Node.js receives a short body without waiting for its reader, and frees the connection. To read the end of the
+    // stream as well would take a sixth of the CPU time of a get.
+    const mayEndEarly = IS_NODE && length <= 4096 && !response.headers.has("Content-Encoding");
     const reader = response.body.getReader();
     const chunks = [];
     for (;;) {
       const { done, value } = await this.#within(this.silenceTimeout, reader.read());
       if (done) return concatenate(chunks);
+      if (mayEndEarly && value.length === length) return value;
       chunks.push(value);
     }
   }
