@@ -230,9 +230,32 @@ describe("a client", { concurrency: true }, () => {
     assert.ok(await new Holdfast(await proxy(t, hang, pass)).put("silent", "v"));
   });
 
+  for (const [state, interval, want] of [["idle", 60_000, "disconnected"], ["receiving", 20, "synced"]]) {
+    it(`lets a watch that is ${state} at a silent node yield "${want}"`, async (t) => {
+      let stream;
+      function trickle(_, response) {
+        stream = response.writeHead(200, { "Holdfast-Node": "n1" });
+        stream.flushHeaders();
+        const timer = setInterval(() => stream.write(" "), interval);
+        stream.on("close", () => clearInterval(timer));
+      }
+      const [url] = await proxy(t, trickle, hang, pass);
+      const client = new Holdfast([url, url]);
+      const events = client.watch("k");
+      t.after(() => events.return());
+      for (const type of ["connected", "resync"]) assert.equal((await events.next()).value.type, type);
+
+      const next = events.next();
+      await client.get("missing");
+      stream.write('{"events":[{"type":"synced"}]}\n');
+      assert.equal((await next).value.type, want);
+    });
+  }
+
   it("uploads 1 MB at 1 Mbit/s", async (t) => {
     const value = randomBytes(1e6);
-    await new Holdfast(await proxy(t, throttle, reject(400))).put("up", value);
+    const [url] = await proxy(t, throttle, reject(400));
+    await new Holdfast([url, url]).put("up", value); // with several nodes, the first attempt has the least time
     assert.ok(value.equals(Buffer.from(await (await store.get("up")).arrayBuffer())));
   });
 

@@ -485,12 +485,14 @@ class Cluster {
   }
 
   /**
-   * Ends the streams and long polls at a node that has ignored a call which another node could serve.
+   * Ends the streams and long polls at a node that has ignored a call which another node could serve. It spares
+   * those that are receiving data, because their download may have delayed the call on a slow link.
    * @param {number} index
    */
   #abandon(index) {
     for (const [attempt, node] of this.#listening) {
-      if (node === index) attempt.abort(new Error("the node has not responded to another request"));
+      const isIdle = Date.now() - attempt.waitingSince >= FAILOVER_TIMEOUT;
+      if (node === index && isIdle) attempt.abort(new Error("the node has not responded to another request"));
     }
   }
 
@@ -587,6 +589,7 @@ class Cluster {
 class Attempt {
   silenceTimeout = ATTEMPT_TIMEOUT; // it applies to each chunk of a response, so a slow download can take any time
   isSilent = false;
+  waitingSince = Infinity; // when the current wait for the node began, if there is one
   /** @type {number | undefined} */
   status;
 
@@ -699,9 +702,11 @@ class Attempt {
       this.isSilent = true;
       this.abort(new DOMException("the node has not responded in time", "TimeoutError"));
     }, timeout);
+    this.waitingSince = Date.now();
     try {
       return await promise;
     } finally {
+      this.waitingSince = Infinity;
       clearTimeout(timer);
     }
   }
