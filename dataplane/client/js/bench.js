@@ -2,14 +2,17 @@
 //
 //     node dataplane/client/js/bench.js http://127.0.0.1:7070
 //
-// It writes keys below bench/ at that node. The two alternate in short rounds, so that both meet the same conditions.
+// It writes keys below bench/ at that node. Each side has a process of its own, which pays for its own garbage. The two
+// alternate in short rounds, so that both meet the same conditions.
+import { fork } from "node:child_process";
+import { once } from "node:events";
 import { Holdfast } from "./holdfast.js";
 
 const MAX_RATIO = 1.2;
-const WARM_UP_ROUNDS = 15;
+const WARM_UP_ROUNDS = 40;
 const ROUNDS = 40;
 
-const [node] = process.argv.slice(2);
+const [node, caseName, side] = process.argv.slice(2);
 const store = new Holdfast([node]);
 const value = "v".repeat(100);
 
@@ -38,24 +41,42 @@ const cases = {
   },
 };
 
-/** Returns the CPU time of one call in microseconds, including that of the garbage collector's threads. */
-async function measure(call, count) {
-  const start = process.cpuUsage();
-  for (let i = 0; i < count; i++) await call();
-  const { user, system } = process.cpuUsage(start);
-  return (user + system) / count;
+/** Runs a round for each message, and responds with the microseconds of CPU time that this process has used so far. */
+function serveRounds() {
+  process.on("message", async () => {
+    for (let i = 0; i < cases[caseName].calls; i++) await cases[caseName][side]();
+    const { user, system } = process.cpuUsage();
+    process.send(user + system);
+  });
 }
 
-await store.batch(Array.from({ length: 1000 }, (_, i) => ({ op: "put", key: `bench/${i}`, value })));
-for (const [name, { calls, bare, client }] of Object.entries(cases)) {
-  let [bareTime, clientTime] = [0, 0];
-  for (let round = -WARM_UP_ROUNDS; round < ROUNDS; round++) {
-    if (round === 0) [bareTime, clientTime] = [0, 0];
-    bareTime += (await measure(bare, calls)) / ROUNDS;
-    clientTime += (await measure(client, calls)) / ROUNDS;
+/** Returns the CPU time of one call with bare fetch, and with the client. */
+async function compare(name) {
+  const children = ["bare", "client"].map((which) => fork(import.meta.filename, [node, name, which]));
+  async function run(rounds) {
+    const times = [];
+    for (let round = 0; round < rounds; round++) {
+      for (const [i, child] of children.entries()) {
+        child.send("run");
+        [times[i]] = await once(child, "message");
+      }
+    }
+    return times;
   }
 
-  const ratio = clientTime / bareTime;
-  console.log(`${name}: fetch ${bareTime.toFixed()} µs, client ${clientTime.toFixed()} µs, ${ratio.toFixed(2)} times`);
-  if (ratio > MAX_RATIO) process.exitCode = 1;
+  const before = await run(WARM_UP_ROUNDS);
+  const after = await run(ROUNDS);
+  for (const child of children) child.kill();
+  return after.map((time, i) => (time - before[i]) / ROUNDS / cases[name].calls);
+}
+
+if (side) {
+  serveRounds();
+} else {
+  await store.batch(Array.from({ length: 1000 }, (_, i) => ({ op: "put", key: `bench/${i}`, value })));
+  for (const name of Object.keys(cases)) {
+    const [bare, client] = await compare(name);
+    console.log(`${name}: fetch ${bare.toFixed()} µs, client ${client.toFixed()} µs, ${(client / bare).toFixed(2)} times`);
+    if (client / bare > MAX_RATIO) process.exitCode = 1;
+  }
 }
