@@ -229,7 +229,8 @@ func (p *tab) press(keys string, modifiers ...chromedp.Modifier) {
 		// kb.Encode sends a character as an event of its own. A keyboard sends it with keydown, so that a handler which
 		// cancels that event also suppresses the character.
 		events := kb.Encode(r)
-		down, up := events[0], events[len(events)-1]
+		down := events[0]
+		up := events[len(events)-1]
 		if hasCharacter := len(events) == 3; hasCharacter && len(modifiers) == 0 {
 			down.Text = events[1].Text
 		}
