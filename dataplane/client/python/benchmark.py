@@ -19,7 +19,7 @@ import httpcore2
 import holdfast
 
 LIMIT = 1.2
-ROUNDS = 41
+ROUNDS = 81
 KEY = "python-benchmark/key"
 PREFIX = "python-benchmark/list/"
 VALUE = b"x" * 100

@@ -107,14 +107,11 @@ def decode_entries(items: list[Fields]) -> Iterator[Entry]:
     """
     for fields in items:
         try:
-            entry = Entry(
-                fields["key"],
-                fields["etag"],
-                fields.get("content_type", DEFAULT_CONTENT_TYPE),
-                fields.get("content_encoding"),
-                fields.get("expires_in"),
-                fields["value"].encode(),
-            )
+            entry = Entry(fields["key"], fields["etag"], DEFAULT_CONTENT_TYPE, None, None, fields["value"].encode())
+            if len(fields) > 4:  # the fourth field is the size
+                entry.content_type = fields.get("content_type", DEFAULT_CONTENT_TYPE)
+                entry.content_encoding = fields.get("content_encoding")
+                entry.expires_in = fields.get("expires_in")
         except KeyError:
             entry = decode_entry(fields)
         yield entry

@@ -59,6 +59,9 @@ def test_format_and_expiry(store: Client, p: str) -> None:
         assert (entry.value, entry.content_type, entry.content_encoding) == (zipped, "application/json", "gzip")
         assert entry.expires_in == pytest.approx(3600, abs=100)
 
+    store.put(p, "", ttl=3600)
+    assert next(store.list(p, values=True)).expires_in == pytest.approx(3600, abs=100)
+
     etag = store.set_ttl(p, None)
     assert [(item.etag, item.expires_in) for item in store.list(p)] == [(etag, None)]
     assert [store.delete(p), store.delete(p)] == [True, False]
