@@ -41,7 +41,7 @@ func change(key string, partition, sequence int) string {
 func TestWatchWithholdsChangesUntilTheirRelease(t *testing.T) {
 	t.Parallel()
 	const start = `{"events":[{"type":"synced"}],"cursor":"c1"}`
-	withheld := `{"events":[` + change("a", 1, 1) + "," + change("b", 1, 1) + `],"release":[]}`
+	withheld := `{"events":[` + change("a", 1, 1) + "," + change("b", 1, 1) + `],"released":[]}`
 	last := `{"events":[` + change("last", 9, 1) + `],"cursor":"c2"}`
 
 	// Each event is given as its key or kind, a plus sign for More, and its cursor.
@@ -50,28 +50,28 @@ func TestWatchWithholdsChangesUntilTheirRelease(t *testing.T) {
 		want    string
 	}{
 		"released later": {
-			[][]string{{start, withheld, `{"events":[` + change("c", 2, 1) + `],"release":[[1,1],[2,1]]}`, last}},
+			[][]string{{start, withheld, `{"events":[` + change("c", 2, 1) + `],"released":[[1,1],[2,1]]}`, last}},
 			"synced@c1 a+@c1 b+@c1 c@c1 last@c2",
 		},
 		"released without events": {
-			[][]string{{start, withheld, `{"events":[],"release":[[1,1]],"cursor":"c3"}`, last}},
+			[][]string{{start, withheld, `{"events":[],"released":[[1,1]],"cursor":"c3"}`, last}},
 			"synced@c1 a+@c1 b@c3 last@c2",
 		},
 		"overtaken": {[][]string{{start, withheld, last}}, "synced@c1 last@c2"},
 		"released before a bookmark": {
-			[][]string{{start, withheld, `{"events":[{"type":"bookmark"}],"release":[[1,1]],"cursor":"c3"}`, last}},
+			[][]string{{start, withheld, `{"events":[{"type":"bookmark"}],"released":[[1,1]],"cursor":"c3"}`, last}},
 			"synced@c1 a+@c1 b@c1 bookmark@c3 last@c2",
 		},
 		"replayed by an older node": {
-			[][]string{{start, withheld}, {strings.Replace(withheld, `,"release":[]`, "", 1), last}},
+			[][]string{{start, withheld}, {strings.Replace(withheld, `,"released":[]`, "", 1), last}},
 			"synced@c1 a+@c1 b@c1 last@c2",
 		},
 		"released twice": {
-			[][]string{{start, withheld, `{"events":[],"release":[[1,1]]}`}, {withheld, `{"events":[],"release":[[1,1]]}`, last}},
+			[][]string{{start, withheld, `{"events":[],"released":[[1,1]]}`}, {withheld, `{"events":[],"released":[[1,1]]}`, last}},
 			"synced@c1 a+@c1 b@c1 last@c2",
 		},
 		"dropped by a resync": {
-			[][]string{{start, withheld, `{"events":[{"type":"resync"}]}`, start, `{"events":[],"release":[[1,1]]}`, last}},
+			[][]string{{start, withheld, `{"events":[{"type":"resync"}]}`, start, `{"events":[],"released":[[1,1]]}`, last}},
 			"synced@c1 resync@ synced@c1 last@c2",
 		},
 	} {

@@ -52,8 +52,8 @@ func (w withheldChanges) filter(events []Event, m *watchMessage, cursor string) 
 
 // released returns the entries that a message releases. Unless it lists them, they are its own, even the duplicates.
 func (m *watchMessage) released() []entryID {
-	if m.Release != nil {
-		return m.Release
+	if m.Released != nil {
+		return m.Released
 	}
 
 	var own []entryID

@@ -201,14 +201,14 @@ describe("a mirror", () => {
   }
 
   it("keeps a change across streams until a message releases it", async (t) => {
-    const half = { events: [put("a", "1", 5, 31), put("b", "1", 5, 31)], release: [] };
-    const rest = { events: [put("c", "1", 2, 18)], release: [[5, 31], [2, 18]] };
+    const half = { events: [put("a", "1", 5, 31), put("b", "1", 5, 31)], released: [] };
+    const rest = { events: [put("c", "1", 2, 18)], released: [[5, 31], [2, 18]] };
     assert.deepEqual(await contentsAfter(t, stream(synced, half), stream(half), stream(half, rest)), ["", "", "a1,b1,c1"]);
   });
 
   it("applies a kept change that a node of an earlier release replays", async (t) => {
     const events = [put("a", "1", 5, 31)];
-    assert.deepEqual(await contentsAfter(t, stream(synced, { events, release: [] }), stream({ events })), ["", "a1"]);
+    assert.deepEqual(await contentsAfter(t, stream(synced, { events, released: [] }), stream({ events })), ["", "a1"]);
   });
 
   it("does not go back to a value that a stream replays", async (t) => {

@@ -858,7 +858,7 @@ function conflictDelay(round, took, timeLeft) {
 
 // Watches and mirrors.
 
-/** @typedef {{ events: any[], cursor?: string, release?: [number, number][] }} Message */
+/** @typedef {{ events: any[], cursor?: string, released?: [number, number][] }} Message */
 
 /** A WatchProgress turns the messages of all streams of a watch into events, without those that a stream replays. */
 class WatchProgress {
@@ -914,7 +914,7 @@ class WatchProgress {
     if (!this.#withheld) return shown;
 
     // Unless a message lists what it releases, it releases its own changes, even the duplicates.
-    for (const id of message.release?.map(String) ?? message.events.filter(isChange).map(changeID)) {
+    for (const id of message.released?.map(String) ?? message.events.filter(isChange).map(changeID)) {
       for (const change of this.#withheld.get(id) ?? []) shown.push(change);
       this.#withheld.delete(id);
     }

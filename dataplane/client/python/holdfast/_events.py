@@ -162,7 +162,7 @@ class Progress:
                     end = StreamEnd(f"the node has ended the watch: {fields.get('detail')}", fields["reason"], delay)
             self._has_contents |= kind in ("item", "put", "delete", "synced")
 
-        release = message.get("release")
+        release = message.get("released")
         released = list(changes) if release is None else [(int(p), int(sequence)) for p, sequence in release]
         for (partition, sequence), entry in changes.items():
             if sequence > self._sequences.get(partition, 0):

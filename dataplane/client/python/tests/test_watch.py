@@ -157,26 +157,26 @@ def test_cancelled_read_resumes() -> None:
 
 def test_changes_are_withheld_until_released_even_across_streams() -> None:
     progress = Progress("c0")
-    assert progress.advance(message(put("bob", 5, 31), release=[]))[0] == []
+    assert progress.advance(message(put("bob", 5, 31), released=[]))[0] == []
 
     progress.is_first_message = True
-    assert progress.advance(message(put("bob", 5, 31), release=[]))[0] == []
-    events, _ = progress.advance(message({"type": "bookmark"}, put("ada", 2, 18), release=[[5, 31], [2, 18]]))
+    assert progress.advance(message(put("bob", 5, 31), released=[]))[0] == []
+    events, _ = progress.advance(message({"type": "bookmark"}, put("ada", 2, 18), released=[[5, 31], [2, 18]]))
     assert names(events) == ["put bob", "put ada", "bookmark"]
 
 
 def test_message_without_release_releases_its_replayed_changes_once() -> None:
     progress = Progress("c0")
-    progress.advance(message(put("a", 0, 1), release=[]))
+    progress.advance(message(put("a", 0, 1), released=[]))
     assert names(progress.advance(message(put("a", 0, 1)))[0]) == ["put a"]
     assert names(progress.advance(message(put("a", 0, 1)))[0]) == []
 
 
 def test_resync_discards_withheld_changes_and_sequences() -> None:
     progress = Progress("c0")
-    progress.advance(message(put("old", 1, 9), release=[]))
+    progress.advance(message(put("old", 1, 9), released=[]))
     progress.advance(message({"type": "resync"}, {"type": "synced"}))
-    assert names(progress.advance(message(put("new", 1, 2), release=[[1, 9], [1, 2]]))[0]) == ["put new"]
+    assert names(progress.advance(message(put("new", 1, 2), released=[[1, 9], [1, 2]]))[0]) == ["put new"]
 
 
 def test_mirror_keeps_last_complete_view(connect: Connect) -> None:
@@ -199,7 +199,7 @@ def test_damaged_messages_raise_only_expected_errors() -> None:
         {"type": "delete", "key_base64": "/w==", "partition": 1, "sequence": 3},
         {"type": "bookmark", "behind": [1], "partitions": 2},
         {"type": "end", "reason": "leaving", "retry_after": 1},
-        release=[[1, 2]],
+        released=[[1, 2]],
         cursor="c",
     )
     generator = random.Random(1)

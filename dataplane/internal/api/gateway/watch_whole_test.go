@@ -53,12 +53,12 @@ func TestWatchOfWholeTransactionsGetsReleases(t *testing.T) {
 				to := partition.OfString("to", fakePartitions)
 				step := entry.Step{ID: entry.TransactionID{Counter: 1}, Home: to, Participants: []partition.ID{from}}
 				backend.watches.addPart(entry.NewDecide(step, "", []entry.Entry{{Kind: entry.Put, Key: []byte("to")}}))
-				if line := nextChange(); strings.Contains(line, `"release":[]`) != test.isWhole {
+				if line := nextChange(); strings.Contains(line, `"released":[]`) != test.isWhole {
 					t.Errorf("the first part: got %s, want an empty release: %t", line, test.isWhole)
 				}
 
 				backend.watches.addPart(entry.NewFinish(step, []entry.Entry{{Kind: entry.Put, Key: []byte("from")}}))
-				both := fmt.Sprintf(`"release":[[%d,1],[%d,1]]`, to, from)
+				both := fmt.Sprintf(`"released":[[%d,1],[%d,1]]`, to, from)
 				if line := nextChange(); strings.Contains(line, both) != test.isWhole {
 					t.Errorf("the last part: got %s, want %s: %t", line, both, test.isWhole)
 				}
