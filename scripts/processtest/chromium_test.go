@@ -292,7 +292,8 @@ func (p *tab) setLook(width int64, scheme string) {
 }
 
 // inspect checks what the tab shows: dark, on a phone, and wide. axe-core must find nothing serious, and the page
-// must not be wider than the window. If HOLDFAST_SCREENSHOTS names a directory, it gets a screenshot of each variant.
+// must not be wider than the window, nor a dialog's text than the dialog. If HOLDFAST_SCREENSHOTS names a directory,
+// it gets a screenshot of each variant.
 func (p *tab) inspect(name string) {
 	p.t.Helper()
 	if !evaluate[bool](p, "'axe' in window") {
@@ -319,6 +320,9 @@ func (p *tab) inspect(name string) {
 
 		if width := evaluate[int64](p, "document.documentElement.scrollWidth"); width > look.width {
 			p.t.Errorf("%s, %s: the page is %d pixels wide, and the window %d", name, look.name, width, look.width)
+		}
+		if evaluate[bool](p, "[...document.querySelectorAll('dialog[open]')].some((d) => d.scrollWidth > d.clientWidth)") {
+			p.t.Errorf("%s, %s: the dialog cuts off its text", name, look.name)
 		}
 		if dir := os.Getenv("HOLDFAST_SCREENSHOTS"); dir != "" {
 			screenshot := runInTab(p, chromedp.FullScreenshot(100))
