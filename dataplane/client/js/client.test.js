@@ -5,6 +5,7 @@ import { once } from "node:events";
 import http from "node:http";
 import { describe, it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { inspect } from "node:util";
 import { escapeSubject, Holdfast } from "./holdfast.js";
 
 const node = process.argv[2];
@@ -150,6 +151,35 @@ describe("a client", { concurrency: true }, () => {
     for (const nodes of [node, [], ["localhost:7070"]]) assert.throws(() => new Holdfast(nodes), /must be/);
     await assert.rejects(new Holdfast([node], () => ({ token: "t" })).get("k"), /must return a string/);
     await assert.rejects(new Holdfast(await proxy(t, reject(400))).put("k", new Uint8Array(25 << 20)), { status: 413 });
+  });
+
+  it("does not take a wrong path for a missing key or a failed condition", async () => {
+    const client = new Holdfast([`${node}/v1`]);
+    const rejection = { name: "Rejection", code: "no-such-route", mayBeApplied: false };
+    await assert.rejects(client.put("k", "v"), rejection);
+    await assert.rejects(client.get("k"), rejection);
+    await assert.rejects(client.delete("k"), rejection);
+    await assert.rejects(client.wait("k"), rejection);
+  });
+
+  it("rejects a URL with a password, and does not quote it", () => {
+    for (const url of ["https://ada:secret@localhost:7070", "ada:secret@localhost:7070", "https://secret@localhost:x"]) {
+      assert.throws(() => new Holdfast([url]), (error) => error instanceof TypeError && !inspect(error).includes("secret"));
+    }
+  });
+
+  it("adds large integers exactly or not at all", async () => {
+    const add = (delta) => store.transact({ then: [{ op: "increment", key: "exact", delta }] });
+    await assert.rejects(add(2 ** 60), /bigint/);
+    await assert.rejects(store.transact({ checks: [{ key: "exact", at_least: -(2 ** 60) }] }), /bigint/);
+    assert.equal((await add(2n ** 60n)).results[0].value, "1152921504606846976");
+  });
+
+  it("does not take a bound of null for a key", async () => {
+    await store.batch(["bound/a", "unbound/a"].map((key) => ({ op: "put", key, value: "" })));
+    for (const prefix of ["bound/", "unbound/"]) {
+      assert.equal((await Array.fromAsync(store.list(prefix, { after: null, before: null }))).length, 1);
+    }
   });
 
   it("escapes subjects as the nodes do", () => {

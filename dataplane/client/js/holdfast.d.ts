@@ -265,6 +265,7 @@ export interface Entry extends ReceivedKey, Format {
 
 export type Item = ReceivedKey & Stored & { etag: string; size: number };
 
+/** A number must be a safe integer. Beyond 2^53, use a bigint. */
 export type Integer = number | bigint;
 
 export type Check = Key &

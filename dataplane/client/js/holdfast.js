@@ -159,7 +159,7 @@ export class Holdfast {
     const { values, after, before, reverse, pageSize, perKey, signal } = options;
 
     /** @type {Query} */
-    const query = { prefix, values, after, before, limit: pageSize };
+    const query = { prefix, values, after: after ?? undefined, before: before ?? undefined, limit: pageSize };
     if (reverse) query.reverse = true;
     if (perKey) query.consistency = "per_key";
     const bound = reverse ? "before" : "after";
@@ -429,6 +429,7 @@ class Cluster {
           const timeout = Math.min(this.#responseTimeout(call, number) + this.#timeToSend(size), timeLeft);
           const response = await attempt.send(target, token, call, timeout);
           const content = await attempt.readAll(response);
+          if (response.status === 404) checkRoute(content, this.nodes[index]);
           for (const silent of silentNodes) if (silent !== index) this.#abandon(silent);
           return { response, content, isInDoubt };
         } catch (cause) {
@@ -1276,6 +1277,8 @@ class Stopwatch {
  * @param {string} node
  */
 function baseURL(node) {
+  // fetch would refuse such a URL as if the connection had failed, and quote the password.
+  if (/^(\w*:?\/\/)?[^/]*@/.test(node)) throw new TypeError("a node's URL must not contain a user name or password");
   if (!/^(https?:\/)?\//.test(node)) throw new TypeError(`the URL "${node}" must begin with https://, http:// or /`);
   return new URL(node, globalThis.location?.href).href.replace(/\/$/, "");
 }
@@ -1348,6 +1351,9 @@ function jsonBody(request) {
       throw new TypeError(`${name} is undefined; pass a value, or leave the condition out`);
     }
     if (name === "key" && value?.isWellFormed?.() === false) throw new TypeError("the key is not text; use key_base64");
+    if (typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER) {
+      throw new TypeError(`${name} is too large for a number, which would be rounded; pass a bigint`);
+    }
     return typeof value === "bigint" ? /** @type {any} */ (JSON).rawJSON(value) : value;
   });
   return toBody(text);
@@ -1411,6 +1417,16 @@ function randomID() {
 }
 
 // Responses.
+
+/**
+ * Throws if a 404 is about the path, as when a node's URL ends in /v1. It would otherwise pass for a missing key.
+ * @param {Uint8Array} content @param {string} node
+ */
+function checkRoute(content, node) {
+  const code = "no-such-route";
+  if (content.length === 0 || JSON.parse(decoder.decode(content)).code !== code) return; // HEAD has no body
+  throw new Rejection({ status: 404, code, detail: `${node} does not lead to the API; remove the path from this URL` });
+}
 
 /**
  * Throws if a write has had no effect although an earlier attempt still may.
