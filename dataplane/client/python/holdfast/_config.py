@@ -29,8 +29,11 @@ class Node:
     """The address of a node, and whether calls should begin elsewhere."""
 
     def __init__(self, address: str, default_scheme: str) -> None:
+        if "@" in address:  # the error below would quote the password
+            raise ValueError("a node's address must not contain a user name or password")
+
         url = urlsplit(address if "://" in address else f"{default_scheme}://{address}")
-        has_extras = url.path.strip("/") or url.query or url.fragment or "@" in url.netloc
+        has_extras = url.path.strip("/") or url.query or url.fragment
         lacks_port = "://" not in address and url.port is None
         if url.scheme not in ("http", "https") or not url.hostname or has_extras or lacks_port:
             raise ValueError(f"node {address!r}: want HOST:PORT, http://HOST:PORT or https://HOST:PORT")

@@ -69,6 +69,12 @@ def _encode(operations: Iterable[Operation]) -> list[Fields]:
     return [{"op": o.name, **encode_field("key", key_bytes(o.key)), **o._fields} for o in operations]
 
 
+def _encode_check(check: Check) -> Fields:
+    if not isinstance(check, Check):  # a node would take the fields of a put for a check of the value
+        raise TypeError(f"a check must come from holdfast.check, not be {check!r}; pass operations as then")
+    return encode_field("key", key_bytes(check.key)) | check._fields
+
+
 def _has_writes(operations: Iterable[Operation]) -> bool:
     return any(operation.name != "get" for operation in operations)
 
@@ -101,7 +107,7 @@ class Transaction:
         self._final_checks = final_checks
 
         body = {
-            "checks": [encode_field("key", key_bytes(check.key)) | check._fields for check in checks],
+            "checks": [_encode_check(check) for check in checks],
             "then": _encode(self._then),
             "else": _encode(self._otherwise),
         }

@@ -10,6 +10,9 @@ from collections.abc import Callable, Coroutine
 async_sleep = asyncio.sleep
 sleep = time.sleep
 
+# A task or a thread receives one of these when the application no longer wants its result.
+INTERRUPTIONS = (asyncio.CancelledError, KeyboardInterrupt)
+
 
 def async_owner() -> object:
     """Identifies who may use a connection that is opened now."""

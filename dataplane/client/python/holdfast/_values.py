@@ -5,10 +5,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import timedelta
 from math import isfinite
+from types import EllipsisType
 from typing import Any, TypeAlias
 
 Duration: TypeAlias = float | timedelta
 Value: TypeAlias = bytes | str
+# An ETag, or ... for no condition. None is not accepted, because several calls return it in place of an ETag.
+IfMatch: TypeAlias = str | EllipsisType
 Fields: TypeAlias = dict[str, Any]
 
 DEFAULT_CONTENT_TYPE = "application/octet-stream"
@@ -48,6 +51,15 @@ def seconds(duration: Duration) -> float:
 
 def format_ttl(ttl: Duration | None) -> str:
     return "none" if ttl is None else f"{round(seconds(ttl) * 1000)}ms"
+
+
+def required_etag(if_match: IfMatch) -> str | None:
+    """Returns the ETag that a write requires, or None if the caller has left the condition out."""
+    if if_match is ...:
+        return None
+    if not isinstance(if_match, str):
+        raise TypeError(f"if_match is {if_match!r}; pass an ETag, or leave it out")
+    return if_match
 
 
 def key_bytes(key: str) -> bytes:

@@ -1,7 +1,7 @@
 """The operations of a batch or a transaction. Conditions are for batches, because transactions have checks."""
 
 from ._operations import Operation
-from ._values import Duration, Fields, Value, encode_field, format_ttl, value_bytes
+from ._values import Duration, Fields, IfMatch, Value, encode_field, format_ttl, required_etag, value_bytes
 
 __all__ = ["delete", "get", "increment", "put", "set_ttl"]
 
@@ -19,7 +19,7 @@ def put(
     keep_ttl: bool = False,
     content_type: str | None = None,
     content_encoding: str | None = None,
-    if_match: str | None = None,
+    if_match: IfMatch = ...,
     if_absent: bool = False,
 ) -> Operation:
     """Stores a value, with the options of Client.put."""
@@ -28,20 +28,20 @@ def put(
         keep_ttl=keep_ttl or None,
         content_type=content_type,
         content_encoding=content_encoding,
-        if_match=if_match,
+        if_match=required_etag(if_match),
         if_none_match="*" if if_absent else None,
     )
     return Operation("put", key, encode_field("value", value_bytes(value)) | options)
 
 
-def set_ttl(key: str, ttl: Duration | None, *, if_match: str | None = None) -> Operation:
+def set_ttl(key: str, ttl: Duration | None, *, if_match: IfMatch = ...) -> Operation:
     """Makes the key's value expire after ttl, or never if ttl is None."""
-    return Operation("touch", key, _given(ttl=format_ttl(ttl), if_match=if_match))
+    return Operation("touch", key, _given(ttl=format_ttl(ttl), if_match=required_etag(if_match)))
 
 
-def delete(key: str, *, if_match: str | None = None) -> Operation:
+def delete(key: str, *, if_match: IfMatch = ...) -> Operation:
     """Deletes a key."""
-    return Operation("delete", key, _given(if_match=if_match))
+    return Operation("delete", key, _given(if_match=required_etag(if_match)))
 
 
 def increment(key: str, delta: int = 1, *, ttl: Duration | None = None) -> Operation:

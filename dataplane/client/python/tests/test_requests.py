@@ -1,5 +1,6 @@
 """Retries, outcomes and bad input. scripts/clienttest has the scenarios that all clients share."""
 
+import asyncio
 import pickle
 import time
 from collections.abc import Callable
@@ -12,8 +13,8 @@ import pytest
 import holdfast
 from holdfast import _config, _retry, check, op
 
-from .conftest import Connect
-from .fake_node import Step, fake_node, hang_up, problem, reply, stay_silent
+from .conftest import PATIENCE, Connect, wait_until
+from .fake_node import FakeNode, Step, fake_node, hang_up, problem, reply, stay_silent
 
 STORED = reply(200, ETag='"1"')
 UNUSED = "http://127.0.0.1:1"  # the tests that use it fail before they connect
@@ -150,6 +151,32 @@ def test_lost_retry_of_batch_makes_only_its_writes_unknown(connect: Connect) -> 
         assert len(node.requests) == 2
 
 
+def test_lock_with_long_ttl_gives_up_after_timeout_of_client(connect: Connect) -> None:
+    disk_full = problem(507, "disk-full", Retry_After=str(2 * PATIENCE))
+    with fake_node(problem(404, "key-not-found"), disk_full) as node:
+        with pytest.raises(holdfast.Unavailable), connect(node.url).try_lock("a", ttl=3600):
+            pass
+        assert len(node.requests) == 2
+
+
+def test_cancelled_lock_deletes_its_key() -> None:
+    released = reply(200, {"succeeded": True, "results": [{}]})
+
+    async def cancel_claim(node: FakeNode) -> None:
+        async with holdfast.AsyncClient(node.url, timeout=PATIENCE) as store:
+            task = asyncio.create_task(store.lock("a", ttl=PATIENCE).__aenter__())
+            await asyncio.to_thread(wait_until, lambda: len(node.requests) == 2)
+            task.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await task
+
+    with fake_node(problem(404, "key-not-found"), stay_silent, released) as node:
+        asyncio.run(cancel_claim(node))
+        claim, release = (request.json() for request in node.requests[1:])
+        assert release["checks"][0]["value_base64"] == claim["then"][0]["value_base64"]
+        assert release["then"][0]["op"] == "delete"
+
+
 def test_rejected_token_is_retried_only_if_it_was_replaced(connect: Connect, tmp_path: Path) -> None:
     file = tmp_path / "token"
     file.write_text("\ufeffold\n", encoding="utf-8")
@@ -172,6 +199,7 @@ def test_rejected_token_is_retried_only_if_it_was_replaced(connect: Connect, tmp
         ("localhost", {}, "want HOST:PORT"),
         ("http://localhost:7070/v1", {}, "want HOST:PORT"),
         ("redis://localhost:6379", {}, "want HOST:PORT"),
+        ("https://ada:secret@localhost:7070", {}, "user name or password"),
         ("node.invalid:7070", {"token": "secret"}, "only over https"),
         (UNUSED, {"ca_file": "ca.crt"}, "require https"),
         (UNUSED, {"token": "two secrets"}, "not a token"),
@@ -190,6 +218,13 @@ def test_bad_configuration(nodes: Any, options: dict[str, Any], message: str) ->
         lambda store: store.put("a", 5),
         lambda store: store.put(b"a", "1"),
         lambda store: store.put("a", "1", if_match=""),
+        lambda store: store.put("a", "1", if_match=None),
+        lambda store: store.set_ttl("a", 1, if_match=None),
+        lambda store: store.delete("a", if_match=None),
+        lambda store: store.batch([op.put("a", "1", if_match=None)]),  # type: ignore[arg-type]
+        lambda store: store.batch([op.set_ttl("a", 1, if_match=None)]),  # type: ignore[arg-type]
+        lambda store: store.batch([op.delete("a", if_match=None)]),  # type: ignore[arg-type]
+        lambda store: store.transact([op.put("a", "1")]),
         lambda store: store.put("a", "1", content_type="text\r\nIf-Match: *"),
         lambda store: store.put("a", "1", idempotency_key=""),
         lambda store: store.put("a", "1", ttl=-1),

@@ -12,7 +12,8 @@ from .._errors import HoldfastError, LockLost, OutcomeUnknown
 from .._lock_state import Claim
 from .._operations import Check
 from .._protocol import entry_of, read_request
-from .._runtime import AsyncFlag, AsyncWorker
+from .._retry import ATTEMPT_TIMEOUT
+from .._runtime import INTERRUPTIONS, AsyncFlag, AsyncWorker
 from .transport import AsyncTransport
 
 RETRY_DELAY = 0.1
@@ -100,15 +101,16 @@ async def try_acquire(transport: AsyncTransport, claim: Claim) -> AsyncLock | No
     key = claim.keys.token
     last_token = await transport.execute(read_request("get", key), lambda response: entry_of(key, response))
     try:
-        deadline = time.monotonic() + claim.ttl  # a later response would be of no use
+        deadline = time.monotonic() + min(transport.timeout, claim.ttl)  # after the TTL, a response is of no use
         if not await transport.transact(claim.acquisition(last_token), deadline):
             return None  # a changed token also means that another client was faster
         if claim.time_left() <= 0:
             raise LockLost(f"lock {claim.keys.name!r}: the response came so late that the lock may have expired")
-    except (LockLost, OutcomeUnknown):
+    except (LockLost, OutcomeUnknown, *INTERRUPTIONS) as error:
         # The key may have been written, so do not make others wait for it. If the deletion fails, the key expires.
+        patience = ATTEMPT_TIMEOUT if isinstance(error, INTERRUPTIONS) else transport.timeout
         with contextlib.suppress(HoldfastError):
-            await transport.transact(claim.release())
+            await transport.transact(claim.release(), time.monotonic() + patience)
         raise
     return AsyncLock(transport, claim)
 

@@ -29,7 +29,7 @@ from .._protocol import (
 )
 from .._retry import BATCH_GRACE, RESPONSE_GRACE, is_untrusted
 from .._runtime import sleep
-from .._values import Duration, Entry, Item, Value, format_ttl, seconds, value_bytes
+from .._values import Duration, Entry, IfMatch, Item, Value, format_ttl, required_etag, seconds, value_bytes
 from .lock import RETRY_DELAY, Lock, holding, try_acquire
 from .transport import Transport
 from .watch import Mirror, Watch
@@ -94,7 +94,7 @@ class Client:
         keep_ttl: bool = False,
         content_type: str | None = None,
         content_encoding: str | None = None,
-        if_match: str | None = None,
+        if_match: IfMatch = ...,
         if_absent: bool = False,
         idempotency_key: str | None = None,
     ) -> str:
@@ -104,7 +104,7 @@ class Client:
         that the key still has this ETag, and if_absent that it has no value. A failed condition raises
         PreconditionFailed.
         """
-        request = write_request("put", b"PUT", key, if_match, idempotency_key)
+        request = write_request("put", b"PUT", key, required_etag(if_match), idempotency_key)
         request.body = value_bytes(value)
         request.add_header(b"Content-Type", content_type)
         request.add_header(b"Content-Encoding", content_encoding)
@@ -117,7 +117,7 @@ class Client:
         return self._transport.execute(request, etag_of)
 
     def set_ttl(
-        self, key: str, ttl: Duration | None, *, if_match: str | None = None, idempotency_key: str | None = None
+        self, key: str, ttl: Duration | None, *, if_match: IfMatch = ..., idempotency_key: str | None = None
     ) -> str | None:
         """Makes a value expire after ttl, or never. Returns its new ETag, or None if the key has no value."""
 
@@ -128,13 +128,13 @@ class Client:
                 raise response.earlier_unknown
             return None
 
-        request = write_request("set_ttl", b"PATCH", key, if_match, idempotency_key)
+        request = write_request("set_ttl", b"PATCH", key, required_etag(if_match), idempotency_key)
         request.query = f"ttl={format_ttl(ttl)}&"
         return self._transport.execute(request, decode)
 
-    def delete(self, key: str, *, if_match: str | None = None, idempotency_key: str | None = None) -> bool | None:
+    def delete(self, key: str, *, if_match: IfMatch = ..., idempotency_key: str | None = None) -> bool | None:
         """Deletes a key. Returns whether it had a value, or None if the client's role may not read the key."""
-        request = write_request("delete", b"DELETE", key, if_match, idempotency_key)
+        request = write_request("delete", b"DELETE", key, required_etag(if_match), idempotency_key)
         existed = self._transport.execute(request, lambda response: response.headers[b"holdfast-existed"])
         return {b"true": True, b"false": False}.get(existed)
 
