@@ -152,6 +152,7 @@ linters:
             - github.com/holdfast-io/holdfast/partition
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/transport/memnet
+            - github.com/holdfast-io/holdfast/transport/problemcode$
             - github.com/holdfast-io/holdfast/transport/resolver$
             - github.com/holdfast-io/holdfast/transport/shellword$
             - github.com/holdfast-io/holdfast/transport/textfile$

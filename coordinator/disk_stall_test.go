@@ -228,7 +228,7 @@ func stateOf(t *testing.T, viewer *coordinator.Coordinator, id string) string {
 	request(t, viewer, http.MethodGet, "/v1/cluster", "", &cluster)
 	for _, c := range cluster.Coordinators {
 		if c.ID == id {
-			return c.State
+			return string(c.State)
 		}
 	}
 	return ""

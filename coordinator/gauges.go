@@ -174,15 +174,15 @@ func reportMemberFaults(members []mapjson.Coordinator, report func(member, fault
 	leader := ""
 	for _, member := range members {
 		switch member.State {
-		case "leader":
+		case mapjson.CoordinatorLeader:
 			leader = member.ID
-		case "follower":
+		case mapjson.CoordinatorFollower:
 			// The member is healthy.
-		case "joining":
+		case mapjson.CoordinatorJoining:
 			voters-- // a joining member does not vote yet
-			report(member.ID, member.State)
+			report(member.ID, string(member.State))
 		default:
-			report(member.ID, member.State)
+			report(member.ID, string(member.State))
 		}
 	}
 

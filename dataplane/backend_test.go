@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // TestRequestIDsMatchModel opens and closes requests at random, and compares the lowest open number
@@ -233,7 +234,7 @@ func TestNodeStateOfNodesThatShareNoPartition(t *testing.T) {
 			}
 		}
 
-		want := func(after time.Duration, at, of partition.NodeID, state string) {
+		want := func(after time.Duration, at, of partition.NodeID, state mapjson.NodeState) {
 			t.Helper()
 			<-time.After(after)
 			if got := c.node(at).backend.NodeState(of); got != state {

@@ -311,11 +311,11 @@ func countLive(replicas []partition.Replica, suspected []partition.NodeID) (live
 	return live
 }
 
-func (h *health) NodeState(id partition.NodeID) string {
+func (h *health) NodeState(id partition.NodeID) mapjson.NodeState {
 	if id == h.scope.id || (h.scope.isRunning() && h.links.IsConnected(id)) {
-		return "live"
+		return mapjson.NodeLive
 	}
-	return "unreachable"
+	return mapjson.NodeUnreachable
 }
 
 func (h *health) Coordinators() (leader string, all []mapjson.Coordinator) {
@@ -325,12 +325,12 @@ func (h *health) Coordinators() (leader string, all []mapjson.Coordinator) {
 			continue
 		}
 
-		state := "unreachable"
+		state := mapjson.CoordinatorUnreachable
 		switch {
 		case c.Connected && c.ID != "" && c.ID == coordinators.Leader:
-			state = "leader"
+			state = mapjson.CoordinatorLeader
 		case c.Connected:
-			state = "follower"
+			state = mapjson.CoordinatorFollower
 		}
 		all = append(all, mapjson.Coordinator{ID: c.ID, PeerAddr: c.PeerAddr, HTTPAddr: c.HTTPAddr, State: state})
 	}

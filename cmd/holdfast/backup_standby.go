@@ -231,7 +231,7 @@ func checkContinuousBackup(ctx context.Context, old *admin.Client) error {
 		return err
 	}
 	for _, f := range s.Findings {
-		if f.Severity != status.Info && (f.Code == "backup-behind" || f.Code == "backup-gap") {
+		if f.Severity != status.Info && (f.Code == status.BackupBehindCode || f.Code == status.BackupGapCode) {
 			return fmt.Errorf("the old cluster reports: %s", safeText(f.Title+" "+f.Detail))
 		}
 	}

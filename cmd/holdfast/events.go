@@ -135,7 +135,7 @@ func (p *eventPrinter) printEvent(e *mapjson.Event) error {
 		return printJSONLine(p.out, e)
 	}
 	at := e.Time.UTC().Format(time.RFC3339) // holdfast backup restore --at accepts this form
-	return p.printRow(at, e.Severity, e.Kind, e.Subject, tookText(time.Duration(e.Took)), eventText(e))
+	return p.printRow(at, e.Severity, string(e.Kind), e.Subject, tookText(time.Duration(e.Took)), eventText(e))
 }
 
 // printRow prints one row. The first three columns are as wide as their longest possible values.

@@ -148,7 +148,7 @@ func TestFollowPrintsEachEventOnce(t *testing.T) {
 func TestEventsAlignWithTheirTitles(t *testing.T) {
 	t.Parallel()
 	first := []mapjson.Event{{Subject: "replication-factor"}, {Took: mapjson.Seconds(100*time.Hour - time.Second)}}
-	for _, kind := range mapjson.EventKinds {
+	for _, kind := range partition.EventKinds() {
 		first = append(first, mapjson.Event{Kind: kind, Severity: "critical"})
 	}
 

@@ -108,8 +108,9 @@ func coordinatorStates(c *mapjson.Cluster) string {
 		switch {
 		case member.ID != "" && member.ID == c.Leader:
 			text += " (leader)"
-		case member.State != "follower" && member.State != "leader": // only an unusual state is worth printing
-			text += " (" + member.State + ")"
+		case member.State != mapjson.CoordinatorFollower && member.State != mapjson.CoordinatorLeader:
+			// Only an unusual state is worth printing.
+			text += " (" + string(member.State) + ")"
 		}
 		states = append(states, text)
 	}

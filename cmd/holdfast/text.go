@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // plural formats a count with the matching form of a phrase, as in "1 partition". Unlike english.Plural, it does not
@@ -155,12 +156,12 @@ func explainRoute(r client.ResponseInfo, wrote bool) string {
 
 // describeReceiver names the node that received a request, and its role in the key's partition.
 func describeReceiver(r client.ResponseInfo) string {
-	switch r.Role {
-	case "primary":
+	switch mapjson.Role(r.Role) {
+	case mapjson.RolePrimary:
 		return r.Node + ", the primary of " + r.Partition
-	case "replica":
+	case mapjson.RoleReplica:
 		return r.Node + ", a secondary of " + r.Partition
-	case "none":
+	case mapjson.RoleNone:
 		return r.Node + ", which has no replica of " + r.Partition
 	}
 	return r.Node

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/admin"
+	"github.com/holdfast-io/holdfast/transport/problemcode"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -63,7 +64,7 @@ func (s serverState) wait(ctx context.Context, server *admin.Server) error {
 		if err == nil {
 			return nil
 		}
-		if response, ok := errors.AsType[*admin.ResponseError](err); ok && response.Code == "no-such-route" {
+		if response, ok := errors.AsType[*admin.ResponseError](err); ok && response.Code == problemcode.NoSuchRoute {
 			return usageErrorf("%s has no %s, because it is a coordinator: use --for ready", server.URL(), s.check)
 		}
 

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/problemcode"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -189,7 +190,7 @@ func (op *operation) recordFailure(err error) error {
 	switch {
 	case response.Status == http.StatusConflict:
 		return withClass(ErrRejected, response)
-	case response.Status == http.StatusServiceUnavailable && response.Code == "unavailable":
+	case response.Status == http.StatusServiceUnavailable && response.Code == problemcode.Unavailable:
 		return nil // this attempt was not applied, and another coordinator may be able to run the command
 	case requestClass != nil && op.mayBeApplied():
 		// The coordinator did not look up the operation ID, so an earlier attempt may still have been applied.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/problemcode"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -105,7 +106,7 @@ func (s *Server) Download(ctx context.Context, file Diagnostic) ([]byte, Sender,
 
 		// Servers that share a process, as in "holdfast dev", must take turns recording their profiles.
 		response, ok := errors.AsType[*ResponseError](err)
-		isBusy := ok && response.Code == "profile-in-progress"
+		isBusy := ok && response.Code == problemcode.ProfileInProgress
 		if !isBusy || !wait.Sleep(ctx, pollInterval) {
 			return content, sender, err
 		}

@@ -117,7 +117,7 @@ func (c *Client) WaitingPartitions(ctx context.Context) ([]WaitingPartition, err
 	isLive := map[partition.NodeID]bool{}
 	isUnverified := map[partition.ID]bool{}
 	for _, node := range nodes {
-		isLive[node.ID] = node.State == "live"
+		isLive[node.ID] = node.State == mapjson.NodeLive
 		for _, id := range node.UnverifiedReplicas {
 			isUnverified[id] = true
 		}
@@ -137,7 +137,7 @@ func (c *Client) WaitingPartitions(ctx context.Context) ([]WaitingPartition, err
 
 // waitForNodeStates returns the nodes once the coordinators have loaded their map and know which nodes are running.
 func (c *Client) waitForNodeStates(ctx context.Context) ([]mapjson.Node, error) {
-	isUnknown := func(n mapjson.Node) bool { return n.State == "unknown" }
+	isUnknown := func(n mapjson.Node) bool { return n.State == mapjson.NodeUnknown }
 	deadline := time.Now().Add(coordinatorStartTime + c.config.Timeout)
 	for {
 		response, err := queryCoordinators[mapjson.Nodes](ctx, c, "/v1/nodes")

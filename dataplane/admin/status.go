@@ -166,7 +166,7 @@ func eventsPath(filter mapjson.EventFilter) string {
 		parameters.Set("partition", filter.Partition.String())
 	}
 	if filter.Kind != "" {
-		parameters.Set("kind", filter.Kind)
+		parameters.Set("kind", string(filter.Kind))
 	}
 	return "/v1/events?" + parameters.Encode()
 }

@@ -1,6 +1,10 @@
 package client
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
 
 // Route lists the nodes that took part in a request.
 //
@@ -30,7 +34,7 @@ func (i ResponseInfo) ParseRoute() (Route, bool) {
 			r.ReceivedBy = name
 		}
 		switch {
-		case r.Role == "driver": // this case comes first, because the list of primaries contains parentheses too
+		case mapjson.Role(r.Role) == mapjson.RoleDriver: // first, because the list of primaries has parentheses too
 			r.Primaries = hop
 		case hasRole:
 			r.ServedBy = name

@@ -16,10 +16,10 @@ import (
 // Event is something that happened in the cluster, as the coordinators recorded it.
 type Event struct {
 	// ID increases with every event, possibly with gaps, even after the coordinators are restored from a backup.
-	ID       uint64    `json:"id"`
-	Time     time.Time `json:"time"`     // by the leader's clock, in whole milliseconds
-	Kind     string    `json:"kind"`     // one of EventKinds
-	Severity string    `json:"severity"` // "info", "warning" or "critical"
+	ID       uint64              `json:"id"`
+	Time     time.Time           `json:"time"` // by the leader's clock, in whole milliseconds
+	Kind     partition.EventKind `json:"kind"`
+	Severity string              `json:"severity"` // "info", "warning" or "critical"
 	// Subject names what the event is about: a node, a coordinator, a partition, a role, a setting, the code of
 	// a finding, or the caller of a deletion.
 	Subject string `json:"subject"`
@@ -57,26 +57,24 @@ type Events struct {
 	LastEvent uint64 `json:"last_event"`
 }
 
-// EventKinds are the values of Event.Kind.
-var EventKinds = []string{
-	"failover", "node", "restart", "move", "replica", "disk", "setting",
-	"rbac", "coordinator", "recovery", "certificate", "load", "finding", "deletion",
-}
-
 // EventFilter selects events. Its zero value selects all.
 type EventFilter struct {
-	After     uint64           // only events with a higher ID
-	Limit     int              // only the newest ones; 0 means no limit
-	Node      partition.NodeID // "" matches any node
-	Partition *partition.ID    // nil matches any partition
-	Kind      string           // "" matches any kind
+	After     uint64              // only events with a higher ID
+	Limit     int                 // only the newest ones; 0 means no limit
+	Node      partition.NodeID    // "" matches any node
+	Partition *partition.ID       // nil matches any partition
+	Kind      partition.EventKind // "" matches any kind
 }
 
 // ParseEventFilter parses the query parameters of /v1/events. Its errors describe the valid values.
 func ParseEventFilter(query url.Values) (EventFilter, error) {
-	f := EventFilter{Node: partition.NodeID(query.Get("node")), Kind: query.Get("kind")}
-	if f.Kind != "" && !slices.Contains(EventKinds, f.Kind) {
-		return f, fmt.Errorf("kind %.40q: want one of %s", f.Kind, strings.Join(EventKinds, ", "))
+	f := EventFilter{Node: partition.NodeID(query.Get("node")), Kind: partition.EventKind(query.Get("kind"))}
+	if f.Kind != "" && !slices.Contains(partition.EventKinds(), f.Kind) {
+		var names []string
+		for _, kind := range partition.EventKinds() {
+			names = append(names, string(kind))
+		}
+		return f, fmt.Errorf("kind %.40q: want one of %s", f.Kind, strings.Join(names, ", "))
 	}
 
 	if text := query.Get("after"); text != "" {

@@ -18,6 +18,8 @@ import (
 	"regexp"
 	"runtime/debug"
 	"strings"
+
+	"github.com/holdfast-io/holdfast/transport/problemcode"
 )
 
 var (
@@ -137,7 +139,7 @@ func rejectCertificate(w http.ResponseWriter, err error) *ErrorResponse {
 	w.Header().Set("Connection", "close")
 	return &ErrorResponse{
 		Status: http.StatusUnauthorized,
-		Code:   "certificate-rejected",
+		Code:   problemcode.CertificateRejected,
 		Detail: "your certificate is not valid any more: " + err.Error() + ". Nothing was applied",
 	}
 }

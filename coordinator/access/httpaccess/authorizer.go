@@ -44,6 +44,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/clusterclock"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
+	"github.com/holdfast-io/holdfast/transport/problemcode"
 )
 
 // Settings are an operator's settings for authorization. The zero value switches authorization off.
@@ -332,7 +333,7 @@ func ErrorResponseOf(err error) *httpguard.ErrorResponse {
 		r.Code = "permission-denied"
 	case errors.Is(err, access.ErrNoPolicy), errors.Is(err, errPolicyTimeout):
 		r.Status = http.StatusServiceUnavailable
-		r.Code = "unavailable"
+		r.Code = problemcode.Unavailable
 	}
 	return &r
 }

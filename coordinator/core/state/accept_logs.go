@@ -94,7 +94,7 @@ func (rec *eventRecorder) acceptLogs(c AcceptLogs, r Result) {
 		}
 		rec.gather("accepted-log", l.Node, l.Partition, noDuration, func() (one Event, many string) {
 			e := Event{
-				Kind:     "recovery",
+				Kind:     partition.EventRecovery,
 				Severity: severityWarning,
 				Nodes:    []partition.NodeID{l.Node},
 				Text:     rec.withOperator("1 partition continues " + text),

@@ -272,5 +272,5 @@ func (rec *eventRecorder) setClusterVersion(c SetClusterVersion) {
 		text = fmt.Sprintf("Cluster version not held: it is %d, "+
 			"and is raised a day after all processes know a higher one", c.From)
 	}
-	rec.emit(Event{Kind: "setting", Subject: "upgrade", Text: text})
+	rec.emit(Event{Kind: partition.EventSetting, Subject: "upgrade", Text: text})
 }

@@ -100,30 +100,33 @@ func (c *Condition) Code() string {
 
 // conditionDescription describes the events of one kind of condition.
 type conditionDescription struct {
-	kind     string // the Event.Kind of both events
-	severity string // the severity of the first event
-	code     string // the code of the matching finding, or ""
-	end      string // the text of the last event, or "" if the condition ends silently
+	kind     partition.EventKind // the Event.Kind of both events
+	severity string              // the severity of the first event
+	code     string              // the code of the matching finding, or ""
+	end      string              // the text of the last event, or "" if the condition ends silently
 }
 
+// NodeDownCode is the code of the finding and of the events about a node that is down.
+const NodeDownCode = "node-down"
+
 var conditionEvents = map[ConditionKind]conditionDescription{
-	NodeDown:            {"node", severityWarning, "node-down", "Back: its heartbeats arrive"},
-	NodeSlow:            {"disk", severityWarning, "slow-node", "No longer delays writes"},
-	DiskFull:            {"disk", severityCritical, "disk-full", "The disk has free space again"},
-	ReplicaCorrupt:      {"replica", severityWarning, "corrupt-replica", "No corrupt replica is left"},
-	LearnerPaused:       {"replica", severityWarning, "", ""},
-	MoveStuck:           {"move", severityWarning, "stuck-move", "No move is stuck any more"},
-	CertificateExpiring: {"certificate", severityWarning, "certificate-expiring", "Its certificates were renewed"},
-	KeyHot:              {"load", severityInfo, "hot-key", "No key is hot any more"},
-	TooManyConnections:  {"load", severityWarning, "too-many-connections", "No longer rejects connections"},
-	ProcessRejected:     {"setting", severityWarning, "wrong-settings", "No longer tries to join"},
-	CoordinatorDown:     {"coordinator", severityWarning, "coordinator-down", "The leader reaches it again"},
-	outOfSync:           {"replica", severityInfo, "", "All its replicas are in sync again"},
-	draining:            {"node", severityInfo, "", "Drained: it has no replicas"},
-	TTLsPaused:          {"replica", severityWarning, "", ""},
-	FindingInfo:         {"finding", severityInfo, "", "Ended"},
-	FindingWarning:      {"finding", severityWarning, "", "Ended"},
-	FindingCritical:     {"finding", severityCritical, "", "Ended"},
+	NodeDown:            {partition.EventNode, severityWarning, NodeDownCode, "Back: its heartbeats arrive"},
+	NodeSlow:            {partition.EventDisk, severityWarning, "slow-node", "No longer delays writes"},
+	DiskFull:            {partition.EventDisk, severityCritical, "disk-full", "The disk has free space again"},
+	ReplicaCorrupt:      {partition.EventReplica, severityWarning, "corrupt-replica", "No corrupt replica is left"},
+	LearnerPaused:       {partition.EventReplica, severityWarning, "", ""},
+	MoveStuck:           {partition.EventMove, severityWarning, "stuck-move", "No move is stuck any more"},
+	CertificateExpiring: {partition.EventCertificate, severityWarning, "certificate-expiring", "Its certificates were renewed"},
+	KeyHot:              {partition.EventLoad, severityInfo, "hot-key", "No key is hot any more"},
+	TooManyConnections:  {partition.EventLoad, severityWarning, "too-many-connections", "No longer rejects connections"},
+	ProcessRejected:     {partition.EventSetting, severityWarning, "wrong-settings", "No longer tries to join"},
+	CoordinatorDown:     {partition.EventCoordinator, severityWarning, "coordinator-down", "The leader reaches it again"},
+	outOfSync:           {partition.EventReplica, severityInfo, "", "All its replicas are in sync again"},
+	draining:            {partition.EventNode, severityInfo, "", "Drained: it has no replicas"},
+	TTLsPaused:          {partition.EventReplica, severityWarning, "", ""},
+	FindingInfo:         {partition.EventFinding, severityInfo, "", "Ended"},
+	FindingWarning:      {partition.EventFinding, severityWarning, "", "Ended"},
+	FindingCritical:     {partition.EventFinding, severityCritical, "", "Ended"},
 }
 
 // maxRejected limits the conditions of rejected processes. Without TLS, a caller can claim any number of names.
@@ -189,7 +192,7 @@ func (l *eventLog) recordElection(e Election) {
 
 	l.Term = e.Term
 	event := Event{
-		Kind:    "coordinator",
+		Kind:    partition.EventCoordinator,
 		Subject: e.Leader,
 		Text:    fmt.Sprintf("Elected leader in term %d", e.Term),
 		Took:    e.Leaderless,

@@ -12,11 +12,8 @@ import (
 // its own events first. Because a prefix reveals something about the data, it is stored only in a field that servers
 // can hide.
 
-const (
-	deletionKind = "deletion"
-	// MaxDeletionEvents limits the events of deletions.
-	MaxDeletionEvents = 200
-)
+// MaxDeletionEvents limits the events of deletions.
+const MaxDeletionEvents = 200
 
 // RecordDeletions records who deleted ranges of keys through a node. It changes only the events, and requires
 // cluster version 3.
@@ -51,7 +48,7 @@ func (l *eventLog) recordDeletions(c RecordDeletions) {
 
 		e := Event{
 			Time:    l.Now - access.Time(max(0, d.Ago.Milliseconds())),
-			Kind:    deletionKind,
+			Kind:    partition.EventDeletion,
 			Subject: d.Caller,
 			Nodes:   []partition.NodeID{c.Node},
 			Text:    describeDeletion(d),
@@ -66,7 +63,7 @@ func (l *eventLog) recordDeletions(c RecordDeletions) {
 }
 
 func (l *eventLog) makeRoomForDeletion() {
-	deletions, victim := FindDeletionToDrop(len(l.Events), func(i int) (kind, subject string) {
+	deletions, victim := FindDeletionToDrop(len(l.Events), func(i int) (kind partition.EventKind, subject string) {
 		return l.Events[i].Kind, l.Events[i].Subject
 	})
 	if deletions >= MaxDeletionEvents {
@@ -77,14 +74,14 @@ func (l *eventLog) makeRoomForDeletion() {
 // FindDeletionToDrop counts the deletions among n events, of which event 0 is the oldest. It also returns the index
 // of the oldest deletion by the busiest caller. An application that keeps clearing its cache thus displaces its own
 // events, rather than the record of an operator's mistake.
-func FindDeletionToDrop(n int, event func(i int) (kind, subject string)) (deletions, index int) {
+func FindDeletionToDrop(n int, event func(i int) (kind partition.EventKind, subject string)) (deletions, index int) {
 	counts := map[string]int{}
 	oldest := map[string]int{}
 	busiest := ""
 
 	for i := range n {
 		kind, caller := event(i)
-		if kind != deletionKind {
+		if kind != partition.EventDeletion {
 			continue
 		}
 

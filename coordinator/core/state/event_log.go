@@ -43,7 +43,7 @@ const (
 type Event struct {
 	ID         uint64
 	Time       access.Time
-	Kind       string
+	Kind       partition.EventKind
 	Severity   string
 	Subject    string
 	Nodes      []partition.NodeID
@@ -123,8 +123,8 @@ func (l *eventLog) add(e Event) {
 // or a flapping node thus displaces its own events before any rare ones.
 func (l *eventLog) dropOne() {
 	older := l.Events[:len(l.Events)/2]
-	counts := map[string]int{}
-	mostFrequent := ""
+	counts := map[partition.EventKind]int{}
+	var mostFrequent partition.EventKind
 	for i := range older {
 		kind := older[i].Kind
 		counts[kind]++
@@ -178,7 +178,7 @@ func (l *eventLog) endBatches() {
 	for _, b := range l.Batches {
 		if b.Count > 1 {
 			b.Event.Text = strconv.Itoa(b.Count) + " " + b.Many
-		} else if b.Event.Kind == "move" && len(b.Event.Partitions) == 1 {
+		} else if b.Event.Kind == partition.EventMove && len(b.Event.Partitions) == 1 {
 			// The text of a single move already names its nodes, but not its partition.
 			b.Event.Subject = b.Event.Partitions[0].String()
 		}

@@ -57,16 +57,16 @@ func (rec *eventRecorder) recordUnbatched(c Command, r Result) {
 		rec.record(rec.next, c)
 	case ChangeRBACPolicy:
 		subject, text := describePolicyChange(c.Change)
-		rec.emit(Event{Kind: "rbac", Subject: subject, Text: text})
+		rec.emit(Event{Kind: partition.EventRBAC, Subject: subject, Text: text})
 	case AdoptRBACPolicy:
-		rec.emit(Event{Kind: "recovery", Subject: "RBAC policy", Text: "Taken over from a node, which had a newer one"})
+		rec.emit(Event{Kind: partition.EventRecovery, Subject: "RBAC policy", Text: "Taken over from a node, which had a newer one"})
 	case SetClusterVersion:
 		rec.setClusterVersion(c)
 	case HoldClusterVersion:
 		text := fmt.Sprintf("Cluster version held at %d until holdfast upgrade finish", rec.old.ClusterVersion)
-		rec.emit(Event{Kind: "setting", Subject: "upgrade", Text: text})
+		rec.emit(Event{Kind: partition.EventSetting, Subject: "upgrade", Text: text})
 	case AcceptIncarnation:
-		rec.emitFor(c.Node, Event{Kind: "recovery", Text: "Data directory accepted"})
+		rec.emitFor(c.Node, Event{Kind: partition.EventRecovery, Text: "Data directory accepted"})
 	default:
 		if rec.mapChanged() {
 			rec.recordMapChange(c, r)
@@ -80,10 +80,10 @@ func (rec *eventRecorder) recordMapChange(c Command, r Result) {
 	case CreateCluster:
 		text := fmt.Sprintf("Created with %s, replication factor %d and min-in-sync %d",
 			count(c.Settings.Partitions, "partition", "partitions"), c.Settings.ReplicationFactor, c.Settings.MinInSync)
-		rec.emit(Event{Kind: "setting", Subject: "cluster", Text: text})
+		rec.emit(Event{Kind: partition.EventSetting, Subject: "cluster", Text: text})
 	case PlacePartitions:
 		text := count(len(c.Configurations), "partition", "partitions") + " placed for the first time"
-		rec.emit(Event{Kind: "replica", Subject: "cluster", Text: text})
+		rec.emit(Event{Kind: partition.EventReplica, Subject: "cluster", Text: text})
 	case RegisterNode:
 		rec.registerNode(&c, r)
 	case SetMembership:
@@ -91,13 +91,13 @@ func (rec *eventRecorder) recordMapChange(c Command, r Result) {
 	case SetWeight:
 		before, _ := rec.old.Node(c.Node)
 		text := fmt.Sprintf("Weight changed from %v to %v", before.Weight, c.Weight)
-		rec.emitFor(c.Node, Event{Kind: "setting", Text: text})
+		rec.emitFor(c.Node, Event{Kind: partition.EventSetting, Text: text})
 	case SetRebalance:
 		text := describeRebalance(rec.old.Rebalance, rec.next.Rebalance)
-		rec.emit(Event{Kind: "setting", Subject: "moves", Text: text})
+		rec.emit(Event{Kind: partition.EventSetting, Subject: "moves", Text: text})
 	case ChangeSettings:
 		text := describeSettings(rec.old.Settings, rec.next.Settings)
-		rec.emit(Event{Kind: "setting", Subject: "cluster", Text: text})
+		rec.emit(Event{Kind: partition.EventSetting, Subject: "cluster", Text: text})
 	case AdjustMinInSync:
 		rec.adjustMinInSync()
 	case LoseReplicas:
@@ -119,7 +119,7 @@ func (rec *eventRecorder) recordMapChange(c Command, r Result) {
 
 // recordRecovery records the event of a command that recovers partitions or the map. It ignores other commands.
 func (rec *eventRecorder) recordRecovery(c Command, r Result) {
-	e := Event{Kind: "recovery", Subject: "cluster"}
+	e := Event{Kind: partition.EventRecovery, Subject: "cluster"}
 	switch c := c.(type) {
 	case RecoverPartition:
 		e.Subject = c.Partition.String()
@@ -189,7 +189,7 @@ func (rec *eventRecorder) registerNode(c *RegisterNode, r Result) {
 
 	before, known := rec.old.Node(id)
 	if !known {
-		e := Event{Kind: "node", Text: "Joined"}
+		e := Event{Kind: partition.EventNode, Text: "Joined"}
 		if c.Node.Zone != "" {
 			e.Text += " in zone " + c.Node.Zone
 		}
@@ -202,7 +202,7 @@ func (rec *eventRecorder) registerNode(c *RegisterNode, r Result) {
 		return // this is no restart: the registration only added the machine (see addMachine)
 	}
 
-	e := Event{Kind: "restart", Text: "Restarted"}
+	e := Event{Kind: partition.EventRestart, Text: "Restarted"}
 	if down, wasDown := rec.forget(NodeDown, string(id)); wasDown {
 		e.Took = rec.since(down.Since)
 	}
@@ -214,7 +214,7 @@ func (rec *eventRecorder) registerNode(c *RegisterNode, r Result) {
 	rec.emitFor(id, e)
 
 	if len(r.Partitions) > 0 {
-		lost := Event{Kind: "replica", Severity: severityWarning, Code: conditionEvents[ReplicaCorrupt].code}
+		lost := Event{Kind: partition.EventReplica, Severity: severityWarning, Code: conditionEvents[ReplicaCorrupt].code}
 		for _, p := range r.Partitions {
 			lost.Partitions = append(lost.Partitions, p.Partition)
 		}
@@ -228,7 +228,7 @@ func (rec *eventRecorder) registerNode(c *RegisterNode, r Result) {
 
 // setMembership records a node's new membership, and tracks a drain as a condition until the node is empty.
 func (rec *eventRecorder) setMembership(c SetMembership) {
-	e := Event{Kind: "node"}
+	e := Event{Kind: partition.EventNode}
 	switch c.Membership {
 	case partition.Active:
 		e.Text = "Active again: it gets its share of the replicas"
@@ -252,7 +252,7 @@ func (rec *eventRecorder) setMembership(c SetMembership) {
 // removeNode records that a node has left the map. Its conditions end without an event.
 func (rec *eventRecorder) removeNode(id partition.NodeID, e Event) {
 	rec.Conditions = slices.DeleteFunc(rec.Conditions, func(c Condition) bool { return c.Subject == string(id) })
-	e.Kind = "node"
+	e.Kind = partition.EventNode
 	rec.emitFor(id, e)
 	rec.recordAllPartitions(string(id) + " was removed")
 }

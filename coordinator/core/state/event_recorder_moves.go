@@ -131,7 +131,7 @@ func (rec *eventRecorder) gatherMove(move *partition.Move, step moveStep, reason
 		describe := func(format string) string {
 			return withReason(rec.withOperator(fmt.Sprintf(format, move.From, node)+" "+step.text), reason)
 		}
-		return Event{Kind: "move", Nodes: []partition.NodeID{node}, Text: describe(one)}, describe(many)
+		return Event{Kind: partition.EventMove, Nodes: []partition.NodeID{node}, Text: describe(one)}, describe(many)
 	})
 
 	if move.From != "" && len(e.Nodes) < maxEventNodes && !slices.Contains(e.Nodes, move.From) {

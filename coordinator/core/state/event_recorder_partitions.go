@@ -93,7 +93,7 @@ func (rec *eventRecorder) recordPartition(id partition.ID, cause changeCause) {
 // partitionEvent describes one kind of change to a partition.
 type partitionEvent struct {
 	code      string // the eventBatch.Code
-	kind      string
+	kind      partition.EventKind
 	severity  string
 	took      time.Duration
 	one, many string // the singular and plural wordings, which follow the number of partitions
@@ -108,12 +108,12 @@ func (rec *eventRecorder) recordPrimary(id partition.ID, cause changeCause) {
 		// There was no failover.
 	case after.Primary == "":
 		rec.gatherPartition(id, before.Primary, cause.reason, partitionEvent{
-			code: "no-primary", kind: "failover", severity: severityCritical,
+			code: "no-primary", kind: partition.EventFailover, severity: severityCritical,
 			one: "partition has no primary", many: "partitions have no primary",
 		})
 	case cause.isShutdown:
 		rec.gatherPartition(id, before.Primary, cause.reason, partitionEvent{
-			code: "handover", kind: "restart",
+			code: "handover", kind: partition.EventRestart,
 			one: "partition was handed over", many: "partitions were handed over",
 		})
 	case !cause.isFailure && moving && partition.Successor(move, before) == after.Primary:
@@ -121,7 +121,7 @@ func (rec *eventRecorder) recordPrimary(id partition.ID, cause changeCause) {
 	default:
 		subject := cmp.Or(before.Primary, after.Primary) // the partition may have had no primary
 		rec.gatherPartition(id, subject, cause.reason, partitionEvent{
-			code: "new-primary", kind: "failover", severity: cause.severity(), took: cause.silence,
+			code: "new-primary", kind: partition.EventFailover, severity: cause.severity(), took: cause.silence,
 			one: "partition has a new primary", many: "partitions have a new primary",
 		})
 	}
@@ -135,7 +135,7 @@ func (rec *eventRecorder) recordOutOfSync(id partition.ID, cause changeCause) {
 		}
 
 		rec.gatherPartition(id, r.Node, cause.reason, partitionEvent{
-			code: "out-of-sync", kind: "replica", severity: cause.severity(),
+			code: "out-of-sync", kind: partition.EventReplica, severity: cause.severity(),
 			one: "replica is out of sync", many: "replicas are out of sync",
 		})
 		if _, isActive := rec.findCondition(outOfSync, string(r.Node)); !isActive {

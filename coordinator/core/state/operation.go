@@ -121,7 +121,7 @@ func (m *Machine) applyStep(index uint64, c *AdminCommand, operation OperationRe
 	}
 	if c.Event != "" {
 		recorder := eventRecorder{eventLog: &m.bookkeeping.Events, operator: c.Operator}
-		recorder.emit(Event{Kind: "coordinator", Subject: string(c.Node), Text: truncateOperationText(c.Event)})
+		recorder.emit(Event{Kind: partition.EventCoordinator, Subject: string(c.Node), Text: truncateOperationText(c.Event)})
 	}
 
 	operation.describeMap(m.Map(), c)

@@ -104,6 +104,6 @@ func (rec *eventRecorder) adjustMinInSync() {
 	want := rec.next.Settings.MinInSync
 	if !slices.ContainsFunc(rec.next.Partitions, func(c partition.Configuration) bool { return c.MinInSync != want }) {
 		text := fmt.Sprintf("All partitions have min-in-sync %d", want)
-		rec.emit(Event{Kind: "setting", Subject: "cluster", Text: text})
+		rec.emit(Event{Kind: partition.EventSetting, Subject: "cluster", Text: text})
 	}
 }

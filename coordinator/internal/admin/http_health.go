@@ -3,6 +3,8 @@ package admin
 import (
 	"errors"
 	"net/http"
+
+	"github.com/holdfast-io/holdfast/transport/problemcode"
 )
 
 // healthJSON is the response to a health check that passes.
@@ -37,7 +39,7 @@ func (s *Server) getReady(w http.ResponseWriter, r *http.Request) {
 		if s.Authorizer.Session(r).MayView() {
 			reason = err.Error()
 		}
-		problem(w, http.StatusServiceUnavailable, "not-ready", reason)
+		problem(w, http.StatusServiceUnavailable, problemcode.NotReady, reason)
 		return
 	}
 	writeJSON(w, healthJSON{Status: "ready"})

@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
+	"github.com/holdfast-io/holdfast/transport/problemcode"
 )
 
 // maxKeySize is the longest key in bytes, as on the data nodes.
@@ -50,7 +51,7 @@ func (s *Server) getPartition(w http.ResponseWriter, r *http.Request) {
 	p, ok := m.Partition(id)
 	switch {
 	case !m.Placed():
-		problem(w, http.StatusServiceUnavailable, "unavailable", s.placementStatus(m))
+		problem(w, http.StatusServiceUnavailable, problemcode.Unavailable, s.placementStatus(m))
 	case !ok:
 		detail := fmt.Sprintf("want a partition from 0 to %d", len(m.Partitions)-1)
 		problem(w, http.StatusNotFound, "no-such-partition", detail)
@@ -64,8 +65,8 @@ func (s *Server) getNodes(w http.ResponseWriter, _ *http.Request) {
 }
 
 // nodeStates returns a function that looks up a node's state, in the form that mapjson.NodesOf takes.
-func nodeStates(health nodeHealth) func(partition.NodeID) string {
-	return func(id partition.NodeID) string { return health[id].State.String() }
+func nodeStates(health nodeHealth) func(partition.NodeID) mapjson.NodeState {
+	return func(id partition.NodeID) mapjson.NodeState { return mapjson.NodeState(health[id].State.String()) }
 }
 
 // stateReasons explains the state of each node that is not live.
@@ -167,7 +168,7 @@ func (s *Server) getLocation(w http.ResponseWriter, r *http.Request) {
 	m := s.FSM.Map()
 	location, placed := mapjson.Locate(m, []byte(key))
 	if !placed {
-		problem(w, http.StatusServiceUnavailable, "unavailable", s.placementStatus(m))
+		problem(w, http.StatusServiceUnavailable, problemcode.Unavailable, s.placementStatus(m))
 		return
 	}
 	writeJSON(w, location)

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
+	"github.com/holdfast-io/holdfast/transport/problemcode"
 )
 
 // maxTokenTTL is the longest lifetime of a token that expires.
@@ -45,7 +46,7 @@ func (s *Server) getPolicy(part func(*access.Policy) any) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		p := s.FSM.RBACPolicy()
 		if p == nil {
-			problem(w, http.StatusServiceUnavailable, "unavailable", "the cluster is not created yet")
+			problem(w, http.StatusServiceUnavailable, problemcode.Unavailable, "the cluster is not created yet")
 			return
 		}
 		writeJSON(w, part(p))

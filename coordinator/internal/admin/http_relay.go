@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/console"
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/problemcode"
 )
 
 // otherPaths returns the handler for paths that match no route. It serves the console, and relays requests that are
@@ -17,7 +18,7 @@ import (
 func (s *Server) otherPaths(hasConsole bool) http.HandlerFunc {
 	serveLocally := func(w http.ResponseWriter, r *http.Request) {
 		detail := "a coordinator has no route " + r.URL.Path + "; /v1/openapi.yaml lists all routes"
-		problem(w, http.StatusNotFound, "no-such-route", detail)
+		problem(w, http.StatusNotFound, problemcode.NoSuchRoute, detail)
 	}
 	if hasConsole {
 		serveLocally = console.Handler(serveLocally)
@@ -40,7 +41,7 @@ func (s *Server) otherPaths(hasConsole bool) http.HandlerFunc {
 		case relay.Covers(r): // relaying would reveal the caller's token to another application's servers
 			detail := fmt.Sprintf("only data nodes serve this request, and this cluster belongs to the application %q; "+
 				"ask one of the application's own servers", application)
-			problem(w, http.StatusNotFound, "no-such-route", detail)
+			problem(w, http.StatusNotFound, problemcode.NoSuchRoute, detail)
 		default:
 			serveLocally(w, r)
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 const (
@@ -136,10 +137,10 @@ func (l *Loops) takeSurvey(sinceElection time.Duration) *survey {
 		switch {
 		case sinceElection < connectTime: // it is too early to tell whether the coordinator is reachable
 			observed.notReporting[c.ID] = true
-		case c.State == "unreachable":
+		case c.State == mapjson.CoordinatorUnreachable:
 			observed.notReporting[c.ID] = true
 			observed.add(state.CoordinatorDown, c.ID, "The leader does not reach it")
-		case c.State == "empty":
+		case c.State == mapjson.CoordinatorEmpty:
 			observed.notReporting[c.ID] = true
 			observed.add(state.CoordinatorDown, c.ID, "It runs with an empty data directory, and has no vote")
 		}

@@ -177,17 +177,17 @@ func (mb *Member) Coordinators() []mapjson.Coordinator {
 
 		switch {
 		case hasEmptyDirectory:
-			coordinator.State = "empty"
+			coordinator.State = mapjson.CoordinatorEmpty
 		case id == leader:
-			coordinator.State = "leader"
+			coordinator.State = mapjson.CoordinatorLeader
 		case member.Joining:
-			coordinator.State = "joining"
+			coordinator.State = mapjson.CoordinatorJoining
 		case !isSelf && !connected:
-			coordinator.State = "unreachable"
+			coordinator.State = mapjson.CoordinatorUnreachable
 		case mb.leadership.followerLag.isLagging(id, time.Now()):
-			coordinator.State = "lagging"
+			coordinator.State = mapjson.CoordinatorLagging
 		default:
-			coordinator.State = "follower"
+			coordinator.State = mapjson.CoordinatorFollower
 		}
 		out = append(out, coordinator)
 	}

@@ -178,7 +178,7 @@ func removedNodes(m *partition.Map, events mapjson.Events, now time.Time) (remov
 		id := partition.NodeID(e.Subject)
 		isRecent := now.Sub(e.Time) < status.TrafficSteps*status.TrafficStep
 		wasInMap := slices.Contains(e.Nodes, id) // unlike a process that was rejected
-		if e.Kind == "node" && isRecent && wasInMap && !isListed[id] {
+		if e.Kind == partition.EventNode && isRecent && wasInMap && !isListed[id] {
 			isListed[id] = true
 			removed = append(removed, id)
 		}

@@ -20,7 +20,7 @@ func TestNoDestructiveAdviceFromUnknownState(t *testing.T) {
 	for doubt, forget := range map[string]func(*scene){
 		"the leader is new": func(s *scene) {
 			for i := range s.leader.Nodes {
-				s.leader.Nodes[i].State = stateUnknown
+				s.leader.Nodes[i].State = mapjson.NodeUnknown
 				s.leader.Nodes[i].Reason = mapjson.StateReason{Code: mapjson.ReasonNoHeartbeat, Text: "no heartbeat yet"}
 			}
 		},
@@ -30,7 +30,7 @@ func TestNoDestructiveAdviceFromUnknownState(t *testing.T) {
 		},
 		"only this server misses a node": func(s *scene) {
 			s.leader.Unsettled = nil
-			s.leader.Nodes = mapjson.NodesOf(s.m, func(partition.NodeID) string { return stateLive }).Nodes
+			s.leader.Nodes = mapjson.NodesOf(s.m, func(partition.NodeID) mapjson.NodeState { return mapjson.NodeLive }).Nodes
 			s.unreachable = append(s.unreachable, s.m.Nodes[len(s.m.Nodes)-1].ID)
 		},
 	} {
@@ -64,7 +64,7 @@ func TestNodeWithHeartbeatsIsNotGivenUp(t *testing.T) {
 func TestUnknownNodesCauseNoEvent(t *testing.T) {
 	t.Parallel()
 	s := healthyScene()
-	s.node(2).State = stateUnknown
+	s.node(2).State = mapjson.NodeUnknown
 	if got := findingsToRecord(&s.facts); len(got) > 0 {
 		t.Errorf("got %+v, want nothing to record", got)
 	}

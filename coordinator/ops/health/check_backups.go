@@ -84,7 +84,7 @@ func checkChangeFiles(v *view) findings {
 	}
 
 	f := status.Finding{
-		Code:     "backup-behind",
+		Code:     status.BackupBehindCode,
 		Severity: status.Warning,
 		Title:    "The continuous backup is falling behind.",
 		Runbook:  "The continuous backup is behind",
@@ -118,7 +118,7 @@ func checkGap(v *view) findings {
 
 	c := v.Backups.Continuous
 	f := status.Finding{
-		Code:    "backup-gap",
+		Code:    status.BackupGapCode,
 		Title:   "The continuous backup has a gap.",
 		Runbook: "The continuous backup has a gap",
 		ToDo:    "Find the cause in the nodes' logs. If gaps recur, raise `--watch-history`.",

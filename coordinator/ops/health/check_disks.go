@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/shellword"
 )
 
@@ -129,7 +130,7 @@ func checkSlowerDisks(v *view) findings {
 	usual := others[(len(others)-1)/2]
 	limit := max(slowerDiskFactor*usual, usual+slowerDiskMargin)
 	nodes := v.nodesWhere(func(n *node) bool {
-		hasWarning := n.State != stateLive || len(n.ReportedSlowBy) > 0
+		hasWarning := n.State != mapjson.NodeLive || len(n.ReportedSlowBy) > 0
 		return !hasWarning && n.Stats != nil && time.Duration(n.Stats.SyncTime) >= limit
 	})
 	if len(nodes) == 0 {

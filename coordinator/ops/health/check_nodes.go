@@ -8,6 +8,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -18,7 +19,7 @@ const nodeUnknownCode = "node-unknown"
 // checkUnknownNodes reports the nodes that the coordinators consider neither live nor down yet.
 func checkUnknownNodes(v *view, l *ledger) findings {
 	nodes := v.nodesWhere(func(n *node) bool {
-		return n.State == stateUnknown && !n.isReplaced() && !l.explainedNodes[n.ID]
+		return n.State == mapjson.NodeUnknown && !n.isReplaced() && !l.explainedNodes[n.ID]
 	})
 	if len(nodes) == 0 {
 		return nil
@@ -40,7 +41,7 @@ func checkUnknownNodes(v *view, l *ledger) findings {
 // checkAbsentNodes reports all nodes that are not live in one finding, with the partitions that they leave
 // under-replicated.
 func checkAbsentNodes(v *view, l *ledger) (found findings) {
-	absent := v.nodesWhere(func(n *node) bool { return n.State != stateLive && !l.explainedNodes[n.ID] })
+	absent := v.nodesWhere(func(n *node) bool { return n.State != mapjson.NodeLive && !l.explainedNodes[n.ID] })
 	affected := l.takePartitions(v, absent)
 
 	// A node counts as replaced only if no partition depends on it any more.
@@ -88,7 +89,7 @@ func nodesDownFinding(v *view, down []partition.NodeID, affected []underReplicat
 	}
 
 	f := status.Finding{
-		Code:     "node-down",
+		Code:     state.NodeDownCode,
 		Severity: status.Warning,
 		Nodes:    down,
 		Title:    nodesAre(down) + " down.",
@@ -118,7 +119,7 @@ func nodesDownFinding(v *view, down []partition.NodeID, affected []underReplicat
 
 // describeAbsence describes how and when the absence of a node was noticed.
 func (v *view) describeAbsence(n *node) string {
-	if n.State == stateUnreachable {
+	if n.State == mapjson.NodeUnreachable {
 		return fmt.Sprintf("%s cannot connect to %s.", v.self, n.ID)
 	}
 
@@ -135,7 +136,7 @@ func (v *view) describeAbsence(n *node) string {
 
 	for i := range v.events.Events {
 		e := &v.events.Events[i]
-		isFailover := e.Kind == "failover" && e.Subject == string(n.ID) && e.Took > 0
+		isFailover := e.Kind == partition.EventFailover && e.Subject == string(n.ID) && e.Took > 0
 		// The failover belongs to this absence unless it was recorded more than a second earlier.
 		if isFailover && e.Time.After(since.Add(-time.Second)) {
 			took := time.Duration(e.Took)
@@ -152,9 +153,9 @@ func downSince(v *view, n *node) (since time.Time, isKnown bool) {
 		switch e := &v.events.Events[i]; {
 		case e.Subject != string(n.ID):
 			continue
-		case e.Code == "node-down" && e.Kind == "node":
+		case e.Code == state.NodeDownCode && e.Kind == partition.EventNode:
 			return e.Time, true
-		case e.Kind == "restart" || (e.Kind == "node" && e.Took > 0): // the node has returned
+		case e.Kind == partition.EventRestart || (e.Kind == partition.EventNode && e.Took > 0): // the node has returned
 			return time.Time{}, false
 		}
 	}
@@ -242,7 +243,7 @@ func describeWriteRepairs(r partition.WriteRepairs, in time.Duration) (text stri
 // checkSlowNodes finds the nodes that delay writes, and those whose disks have stalled.
 func checkSlowNodes(v *view) findings {
 	isStalled := func(n *node) bool { return n.Reason.Code == mapjson.ReasonSlowFsync }
-	isReportedSlow := func(n *node) bool { return n.State == stateLive && len(n.ReportedSlowBy) > 0 }
+	isReportedSlow := func(n *node) bool { return n.State == mapjson.NodeLive && len(n.ReportedSlowBy) > 0 }
 	slow := v.nodesWhere(func(n *node) bool { return isStalled(n) || isReportedSlow(n) })
 	if len(slow) == 0 {
 		return nil
@@ -342,7 +343,7 @@ func checkHTTPAddresses(v *view) findings {
 	isRecorded := !v.recordedStart(code, nil).IsZero()
 	silent := v.nodesWhere(func(n *node) bool {
 		r := v.nodeResponses[string(n.ID)]
-		isFailing := n.State == stateLive && r.err != nil && !isAtLimit(r.err)
+		isFailing := n.State == mapjson.NodeLive && r.err != nil && !isAtLimit(r.err)
 		return isFailing && (isRecorded || r.at.Sub(r.failingSince) >= silenceLimit)
 	})
 
@@ -377,7 +378,7 @@ func checkRejections(v *view, l *ledger) (found findings) {
 		f.Wait = "The process stays outside the cluster, and changes no data. " +
 			"This message ends ten minutes after its last attempt to join."
 
-		if n := v.byID[partition.NodeID(name)]; n != nil && n.State != stateLive {
+		if n := v.byID[partition.NodeID(name)]; n != nil && n.State != mapjson.NodeLive {
 			f.Nodes = []partition.NodeID{n.ID}
 			f.Severity = status.Warning
 			f.Detail = sentences(f.Detail, v.describeAbsence(n))
@@ -410,7 +411,7 @@ func checkRejections(v *view, l *ledger) (found findings) {
 			ToDo: fmt.Sprintf("Correct the flags or the data directory of %s, and start it again. "+
 				"Its log also explains the rejection.", p.Name),
 		}
-		if slices.Contains(v.coordinatorsIn(stateUnreachable), p.Name) {
+		if slices.Contains(v.coordinatorsIn(mapjson.CoordinatorUnreachable), p.Name) {
 			f.Severity = status.Warning
 		}
 		add(p.Name, f)
@@ -460,7 +461,7 @@ func checkWaitingStarts(v *view) (found findings) {
 func approvalFinding(v *view, nodes []partition.NodeID, advice string) status.Finding {
 	// The coordinators may still hear from an earlier process. ifStatesKnown does not fit here, because it withholds
 	// all advice while the map is frozen, and starts need approval then too.
-	isUnknown := func(id partition.NodeID) bool { return v.byID[id] != nil && v.byID[id].State == stateUnknown }
+	isUnknown := func(id partition.NodeID) bool { return v.byID[id] != nil && v.byID[id].State == mapjson.NodeUnknown }
 	if slices.ContainsFunc(nodes, isUnknown) {
 		advice = "Wait a few seconds: the coordinators do not know yet whether an earlier process runs."
 	}

@@ -192,7 +192,7 @@ func machineOfMostCoordinators(v *view) (machine string, ids []string) {
 	voters := 0
 	onMachine := map[string][]string{}
 	for _, c := range v.Cluster.Coordinators {
-		if c.State == stateJoining {
+		if c.State == mapjson.CoordinatorJoining {
 			continue
 		}
 		voters++

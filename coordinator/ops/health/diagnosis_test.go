@@ -60,11 +60,11 @@ func healthyScene() *scene {
 	coordinators := []mapjson.Coordinator{
 		{ID: "c1", HTTPAddr: "10.0.1.1:7080", State: "leader"}, {ID: "c2", HTTPAddr: "10.0.1.2:7080", State: "follower"}, {ID: "c3", State: "follower"},
 	}
-	s.local = Local{Map: s.m, Cluster: mapjson.ClusterOf(s.m, "c1", coordinators), LeaderAt: s.now, NodeState: func(id partition.NodeID) string {
+	s.local = Local{Map: s.m, Cluster: mapjson.ClusterOf(s.m, "c1", coordinators), LeaderAt: s.now, NodeState: func(id partition.NodeID) mapjson.NodeState {
 		if slices.Contains(s.unreachable, id) {
 			return "unreachable"
 		}
-		return stateLive
+		return mapjson.NodeLive
 	}}
 	s.local.Cluster.Security = mapjson.SecurityTLS
 
@@ -251,13 +251,13 @@ var findingCases = map[string]struct {
 	}, "info node-replaced", []string{"`holdfast remove n5 --lost`"}},
 	"replaced node that a new leader has never heard, or that was corrupt": {func(s *scene) {
 		s.m.Nodes = append(s.m.Nodes, partition.Node{ID: "n5", Membership: partition.Replaced})
-		s.leader.Nodes = append(s.leader.Nodes, mapjson.Node{ID: "n5", State: stateUnknown, CorruptReplicas: []partition.ID{1}})
+		s.leader.Nodes = append(s.leader.Nodes, mapjson.Node{ID: "n5", State: mapjson.NodeUnknown, CorruptReplicas: []partition.ID{1}})
 	}, "info node-replaced", nil},
 	"RBAC policy blocked": {func(s *scene) { s.leader.RBACPolicyBlocked = "only 1 of 3 nodes with replicas are connected" },
 		"warning rbac-policy-blocked", []string{"only 1 of 3 nodes", "No token or certificate can be revoked"}},
 	"nodes before their first heartbeats": {func(s *scene) {
-		s.node(2).State = stateUnknown
-		s.node(3).State = stateUnknown
+		s.node(2).State = mapjson.NodeUnknown
+		s.node(3).State = mapjson.NodeUnknown
 	}, "warning node-unknown", []string{"do not know yet whether n2 and n3 run", "Wait a few seconds"}},
 	"small throttle without moves": {func(s *scene) {
 		s.m.Rebalance.Throttle = 64 << 10

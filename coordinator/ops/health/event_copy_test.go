@@ -5,13 +5,14 @@ import (
 	"testing"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 func TestDeletionsOfOneCallerDisplaceNoOtherEventFromTheCopy(t *testing.T) {
 	t.Parallel()
 	var c eventCopy
-	add := func(kind, subject string) {
+	add := func(kind partition.EventKind, subject string) {
 		e := mapjson.Event{ID: c.all().LastEvent + 1, Kind: kind, Subject: subject}
 		c.add(&CoordinatorReport{Events: mapjson.Events{Events: []mapjson.Event{e}, LastEvent: e.ID}})
 	}

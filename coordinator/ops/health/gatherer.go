@@ -72,7 +72,7 @@ type Local struct {
 	Map     *partition.Map
 	Cluster mapjson.Cluster
 	// NodeState returns a node's state as the server sees it: see mapjson.Node.
-	NodeState func(partition.NodeID) string
+	NodeState func(partition.NodeID) mapjson.NodeState
 	// NodeReasons explains why nodes are not live. Only coordinators set it.
 	NodeReasons map[partition.NodeID]mapjson.StateReason
 	// LeaderAt is when the server last heard of a leader. It is zero if the server never did.
@@ -428,7 +428,7 @@ func (c *eventCopy) add(r *CoordinatorReport) {
 func dropSurplusDeletions(all []mapjson.Event) []mapjson.Event {
 	for {
 		last := len(all) - 1
-		oldestFirst := func(i int) (kind, subject string) { return all[last-i].Kind, all[last-i].Subject }
+		oldestFirst := func(i int) (kind partition.EventKind, subject string) { return all[last-i].Kind, all[last-i].Subject }
 		count, i := state.FindDeletionToDrop(len(all), oldestFirst)
 		if count <= state.MaxDeletionEvents {
 			return all

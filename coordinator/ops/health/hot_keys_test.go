@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
@@ -43,7 +44,7 @@ func TestHotKeysShowNamesByCallersPermissions(t *testing.T) {
 		defer client.Close()
 		m := &partition.Map{Nodes: []partition.Node{{ID: "n1", HTTPAddr: node.Listener.Addr().String()}}}
 		g := NewGatherer(Config{Client: client, Authorizer: authorizer, Local: func() (Local, error) {
-			return Local{Map: m, NodeState: func(partition.NodeID) string { return "live" }, HasDataNodes: true}, nil
+			return Local{Map: m, NodeState: func(partition.NodeID) mapjson.NodeState { return "live" }, HasDataNodes: true}, nil
 		}})
 		defer g.Close()
 

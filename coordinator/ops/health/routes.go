@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
+	"github.com/holdfast-io/holdfast/transport/problemcode"
 )
 
 // EventParameters are the query parameters that mapjson.ParseEventFilter reads.
@@ -129,7 +130,7 @@ func writeBadQuery(w http.ResponseWriter, detail string) {
 
 // writeUnavailable responds with the reason why the server cannot describe the cluster.
 func writeUnavailable(w http.ResponseWriter, err error) {
-	httpguard.ErrorResponse{Status: http.StatusServiceUnavailable, Code: "unavailable", Detail: err.Error()}.Write(w)
+	httpguard.ErrorResponse{Status: http.StatusServiceUnavailable, Code: problemcode.Unavailable, Detail: err.Error()}.Write(w)
 }
 
 // writeJSON responds with a value and its ETag, or with 304 if the caller's copy is current.

@@ -72,20 +72,9 @@ func (f *facts) bestReport() *CoordinatorReport {
 	})
 }
 
-// These are the states of nodes and coordinators that the checks distinguish.
-const (
-	stateLive        = "live"        // the node works
-	stateUnknown     = "unknown"     // a new leader or a restarted coordinator awaits the node's first heartbeat
-	stateSuspected   = "suspected"   // the coordinators believe that the node has failed
-	stateUnreachable = "unreachable" // the reporting server cannot connect to the node or coordinator
-	stateEmpty       = "empty"       // the coordinator runs with an empty data directory
-	stateLagging     = "lagging"     // the coordinator is seconds behind the leader
-	stateJoining     = "joining"     // the coordinator is being added, and has no vote yet
-)
-
 // isDown reports whether a node in this state serves nothing, as far as a server knows.
-func isDown(nodeState string) bool {
-	return nodeState == stateUnreachable || nodeState == stateSuspected
+func isDown(nodeState mapjson.NodeState) bool {
+	return nodeState == mapjson.NodeUnreachable || nodeState == mapjson.NodeSuspected
 }
 
 // view combines the facts into one picture of the cluster, which the checks read and never modify.
@@ -179,7 +168,7 @@ func withNonvoters(own, reported []mapjson.Coordinator) []mapjson.Coordinator {
 	merged := slices.Clone(own)
 	for _, r := range reported {
 		i := slices.IndexFunc(merged, func(c mapjson.Coordinator) bool { return c.ID == r.ID })
-		if i >= 0 && (r.State == stateEmpty || r.State == stateJoining) {
+		if i >= 0 && (r.State == mapjson.CoordinatorEmpty || r.State == mapjson.CoordinatorJoining) {
 			merged[i] = r
 		}
 	}
@@ -215,7 +204,7 @@ func (v *view) fillNodes() {
 			n.DivergedReplicas = known.DivergedReplicas
 			n.UnverifiedReplicas = known.UnverifiedReplicas
 			n.IntactWAL = known.IntactWAL
-			if known.State != stateLive || len(known.UnreachableFrom) > 0 {
+			if known.State != mapjson.NodeLive || len(known.UnreachableFrom) > 0 {
 				n.State = known.State
 				n.Reason = known.Reason
 			}
@@ -225,7 +214,7 @@ func (v *view) fillNodes() {
 	// The events are ordered newest first, so the first match is the latest change of a node's state.
 	for i := range v.events.Events {
 		e := &v.events.Events[i]
-		changesState := e.Kind == "node" || e.Kind == "restart"
+		changesState := e.Kind == partition.EventNode || e.Kind == partition.EventRestart
 		if n := v.byID[partition.NodeID(e.Subject)]; changesState && n != nil && n.Since.IsZero() {
 			n.Since = e.Time
 		}
@@ -273,7 +262,7 @@ func (v *view) fillWaitingStarts() {
 		frozen := v.report.FrozenMap
 		moved := start.AddressChanged && (frozen == nil || slices.Contains(frozen.UnapprovedNodes, start.Node))
 		needsApproval := (start.Conflicting || moved) && !start.Approved
-		if needsApproval && (n == nil || n.State != stateLive) {
+		if needsApproval && (n == nil || n.State != mapjson.NodeLive) {
 			v.WaitingStarts = append(v.WaitingStarts, status.WaitingStart(start))
 		}
 	}
@@ -490,7 +479,7 @@ func (v *view) isAllServed() bool {
 // nodes cannot reach its primaries, or restarted coordinators are still waiting for its first heartbeat.
 func blocksRequests(n *node) bool {
 	isUnreachablePrimary := n.Primaries > 0 && len(n.UnreachableFrom) > 0
-	return isUnreachablePrimary || (n.Replicas > 0 && n.State == stateUnknown)
+	return isUnreachablePrimary || (n.Replicas > 0 && n.State == mapjson.NodeUnknown)
 }
 
 // failingNodes returns the nodes whose clients keep getting errors.
@@ -498,7 +487,7 @@ func (v *view) failingNodes() []partition.NodeID {
 	return v.nodesWhere(func(n *node) bool { return n.Stats != nil && n.Stats.Failures != nil })
 }
 
-func (v *view) coordinatorsIn(wantedState string) (names []string) {
+func (v *view) coordinatorsIn(wantedState mapjson.CoordinatorState) (names []string) {
 	for _, c := range v.Cluster.Coordinators {
 		if c.State == wantedState {
 			names = append(names, cmp.Or(c.ID, c.PeerAddr))
@@ -519,7 +508,7 @@ func (v *view) hasLeader() bool { return v.Cluster.Leader != "" }
 // to give up a node or data, because a node may be running although this server cannot reach it or a new leader has not
 // heard from it yet.
 func (v *view) ifStatesKnown(advice string) string {
-	isUndecided := func(n *node) bool { return n.State == stateUnknown || n.State == stateUnreachable }
+	isUndecided := func(n *node) bool { return n.State == mapjson.NodeUnknown || n.State == mapjson.NodeUnreachable }
 	isCurrent := v.hasLeaderReport() && v.canChangeMap() && !v.isBehind
 	if !isCurrent || len(v.nodesWhere(isUndecided)) > 0 {
 		return ""

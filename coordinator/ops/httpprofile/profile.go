@@ -18,6 +18,7 @@ import (
 	"github.com/go-chi/chi/v5"
 
 	"github.com/holdfast-io/holdfast/transport/httpguard"
+	"github.com/holdfast-io/holdfast/transport/problemcode"
 )
 
 // Route is the chi pattern of the Handler's route.
@@ -37,7 +38,7 @@ var (
 	}
 	unknownProfile = httpguard.ErrorResponse{
 		Status: http.StatusNotFound,
-		Code:   "no-such-route",
+		Code:   problemcode.NoSuchRoute,
 		Detail: "there is no such profile; use allocs, block, goroutine, heap, mutex, profile, threadcreate or trace",
 	}
 	badSeconds = httpguard.ErrorResponse{
@@ -53,7 +54,7 @@ var (
 	}
 	inProgress = httpguard.ErrorResponse{
 		Status: http.StatusTooManyRequests,
-		Code:   "profile-in-progress",
+		Code:   problemcode.ProfileInProgress,
 		Detail: fmt.Sprintf("another profile is in progress; it ends within %d s", maxSeconds),
 	}
 )

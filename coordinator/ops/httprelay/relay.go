@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
+	"github.com/holdfast-io/holdfast/transport/problemcode"
 )
 
 const (
@@ -150,7 +151,7 @@ func (rl *Relay) choose(ctx context.Context) (Server, error) {
 			return s, nil
 		}
 
-		if statusErr, ok := errors.AsType[*StatusError](err); ok && statusErr.Code == "not-ready" {
+		if statusErr, ok := errors.AsType[*StatusError](err); ok && statusErr.Code == problemcode.NotReady {
 			notReady = append(notReady, s)
 		}
 		failures = append(failures, err.Error())
@@ -169,7 +170,7 @@ func writeUnavailable(w http.ResponseWriter, err error) {
 	w.Header().Set("Retry-After", "1")
 	httpguard.ErrorResponse{
 		Status: http.StatusServiceUnavailable,
-		Code:   "unavailable",
+		Code:   problemcode.Unavailable,
 		Detail: fmt.Sprintf("another server must serve this request, and none responds: %v. Nothing was applied", err),
 	}.Write(w)
 }

@@ -79,6 +79,12 @@ const MachineRisk = "machine-risk"
 // LargeCollectionsCode is the code of the only finding whose detail can name keys.
 const LargeCollectionsCode = "large-collections"
 
+// These are the codes of the findings that the continuous backup lacks changes.
+const (
+	BackupBehindCode = "backup-behind"
+	BackupGapCode    = "backup-gap"
+)
+
 // Served counts what the cluster still serves.
 type Served struct {
 	Partitions     int `json:"partitions"`

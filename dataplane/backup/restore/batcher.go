@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
+	"github.com/holdfast-io/holdfast/transport/problemcode"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -213,7 +214,7 @@ func failedOperations(operations []operation, results []client.OpResult) (failed
 // different transactions may have stored in two partitions.
 func needsRetry(r client.OpResult) bool {
 	var rejection *client.Error
-	if errors.As(r.Err, &rejection) && rejection.Code == "idempotency-key-reused" {
+	if errors.As(r.Err, &rejection) && rejection.Code == problemcode.IdempotencyKeyReused {
 		return false
 	}
 	return r.Err != nil && !errors.Is(r.Err, client.ErrPreconditionFailed)

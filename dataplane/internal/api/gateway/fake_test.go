@@ -130,8 +130,8 @@ func (f *fakeBackend) Fenced() error {
 func (f *fakeBackend) Coordinators() (string, []mapjson.Coordinator) {
 	return "c1", []mapjson.Coordinator{{ID: "c1", PeerAddr: "p:c1", State: "leader"}}
 }
-func (f *fakeBackend) LeaderAt() time.Time               { return time.Now() }
-func (f *fakeBackend) NodeState(partition.NodeID) string { return "live" }
+func (f *fakeBackend) LeaderAt() time.Time                          { return time.Now() }
+func (f *fakeBackend) NodeState(partition.NodeID) mapjson.NodeState { return "live" }
 
 func (f *fakeBackend) WaitMap(ctx context.Context, after uint64) error {
 	for {

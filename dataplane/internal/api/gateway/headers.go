@@ -2,6 +2,8 @@ package gateway
 
 import (
 	"strconv"
+
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // These are the names of response headers. The gateway sets the headers in the header map directly, with shared
@@ -64,9 +66,9 @@ var (
 	valueTrue    = []string{"true"}
 	valueFalse   = []string{"false"}
 	valueUnknown = []string{"unknown"}
-	rolePrimary  = []string{"primary"}
-	roleReplica  = []string{"replica"}
-	roleNone     = []string{"none"}
+	rolePrimary  = []string{string(mapjson.RolePrimary)}
+	roleReplica  = []string{string(mapjson.RoleReplica)}
+	roleNone     = []string{string(mapjson.RoleNone)}
 )
 
 // lengthStrings contains the decimal forms of small lengths.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
+	"github.com/holdfast-io/holdfast/transport/problemcode"
 )
 
 // problem is the error of a request, and its response (RFC 9457). Clients rely on the code, which never changes.
@@ -81,9 +82,9 @@ var (
 		"the caller lacks a permission")
 	notLocal = newProblem(403, "local-only",
 		"this command is accepted only from the node's own machine; run it there")
-	keyNotFound = newProblem(404, "key-not-found",
+	keyNotFound = newProblem(404, problemcode.KeyNotFound,
 		"the key has no value")
-	routeNotFound = newProblem(404, "no-such-route",
+	routeNotFound = newProblem(404, problemcode.NoSuchRoute,
 		"there is no such path; keys are at /v1/kv/{key}")
 	noSuchPartition = newProblem(404, "no-such-partition",
 		"the cluster has no such partition")
@@ -101,7 +102,7 @@ var (
 		"the value is too large; nothing was applied")
 	responseTooLarge = newProblem(413, "response-too-large",
 		"the values do not fit into one response; read them one by one")
-	keyReused = newProblem(422, "idempotency-key-reused",
+	keyReused = newProblem(422, problemcode.IdempotencyKeyReused,
 		"this Idempotency-Key belongs to a request with another method, key, body, format, condition or ttl; "+
 			"use a new one. Nothing was applied")
 	notAnInteger = newProblem(422, "not-an-integer",
@@ -119,9 +120,9 @@ var (
 			"which is at most 32 with a signed token; end some, or use another node")
 	diskFailed = newProblem(500, "disk-failed",
 		"the node cannot read or change its data directory")
-	unavailable = newRetryableProblem(503, "unavailable",
+	unavailable = newRetryableProblem(503, problemcode.Unavailable,
 		"the request could not be served in time; it was not applied, and never will be")
-	notReady = newRetryableProblem(503, "not-ready",
+	notReady = newRetryableProblem(503, problemcode.NotReady,
 		"this node is not ready")
 	notInSync = newRetryableProblem(503, "not-in-sync",
 		"another node must not be stopped now")

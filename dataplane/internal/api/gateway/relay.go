@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/console"
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
@@ -30,10 +31,14 @@ func (g *Gateway) otherPaths(client *httprelay.Client) http.HandlerFunc {
 // coordinators returns the leader, then the other connected coordinators, then the rest.
 func (g *Gateway) coordinators() []httprelay.Server {
 	_, all := g.backend.Coordinators()
-	byState := map[string][]httprelay.Server{}
+	byState := map[mapjson.CoordinatorState][]httprelay.Server{}
 	for _, c := range all {
 		server := httprelay.Server{Role: certs.Coordinator, ID: c.ID, Addr: c.HTTPAddr}
 		byState[c.State] = append(byState[c.State], server)
 	}
-	return slices.Concat(byState["leader"], byState["follower"], byState["unreachable"])
+	return slices.Concat(
+		byState[mapjson.CoordinatorLeader],
+		byState[mapjson.CoordinatorFollower],
+		byState[mapjson.CoordinatorUnreachable],
+	)
 }

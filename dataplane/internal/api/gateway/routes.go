@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -154,7 +155,7 @@ func (g *Gateway) readyz(w http.ResponseWriter, r *http.Request) {
 
 	_, all := g.backend.Coordinators()
 	for _, c := range all {
-		if c.State == "unreachable" {
+		if c.State == mapjson.CoordinatorUnreachable {
 			text += "coordinator " + c.ID + " at " + c.PeerAddr + " cannot be reached\n"
 		}
 	}

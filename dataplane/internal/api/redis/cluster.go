@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -47,7 +48,7 @@ func redisNodeID(m *partition.Map, node partition.NodeID) string {
 // endpointOf returns the endpoint of a node, or nil if the node lacks a cluster port or is unreachable from here.
 func (s *Server) endpointOf(m *partition.Map, id partition.NodeID) *endpoint {
 	node, ok := m.Node(id)
-	if !ok || s.backend.NodeState(id) != "live" {
+	if !ok || s.backend.NodeState(id) != mapjson.NodeLive {
 		return nil
 	}
 	return s.advertisedEndpoint(m, node.ID, node.Services[ClusterService])
@@ -77,7 +78,7 @@ func (s *Server) slotTable(m *partition.Map) (t slotTable) {
 		node := &m.Nodes[i]
 		switch e := s.advertisedEndpoint(m, node.ID, node.Services[ClusterService]); {
 		case e == nil:
-		case s.backend.NodeState(node.ID) == "live":
+		case s.backend.NodeState(node.ID) == mapjson.NodeLive:
 			byNode[e.node] = e
 			t.endpoints = append(t.endpoints, e)
 		default:
@@ -294,7 +295,7 @@ func (s *Server) countFailedSlots(m *partition.Map) (unreachable, withoutPrimary
 		slots := partition.Slots / len(m.Partitions)
 		if primary := m.Partitions[i].Primary; primary == "" {
 			withoutPrimary += slots
-		} else if s.backend.NodeState(primary) != "live" {
+		} else if s.backend.NodeState(primary) != mapjson.NodeLive {
 			unreachable += slots
 		}
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // The tests of this package force outcomes with a fake cluster. Package dataplane tests the commands with real nodes.
@@ -120,7 +121,7 @@ func (f *fakeCluster) OpenRequest() (entry.RequestID, uint64) {
 	return entry.RequestID{Counter: f.requests.Add(1)}, 1
 }
 
-func (f *fakeCluster) NodeState(id partition.NodeID) string {
+func (f *fakeCluster) NodeState(id partition.NodeID) mapjson.NodeState {
 	if _, isDown := f.down.Load(string(id)); isDown {
 		return "unreachable"
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // A command for an unavailable key waits, because a failover usually ends within its timeout. All later commands of its
@@ -61,7 +62,7 @@ func (s *Server) isInOutage(j *job) bool {
 
 	return slices.ContainsFunc(j.keys, func(key []byte) bool {
 		c := &m.Partitions[partition.Of(key, len(m.Partitions))]
-		hasPrimary := c.Primary != "" && s.backend.NodeState(c.Primary) == "live"
+		hasPrimary := c.Primary != "" && s.backend.NodeState(c.Primary) == mapjson.NodeLive
 		if j.isRead() && hasPrimary { // a partition with too few replicas for writes still serves reads
 			return false
 		}

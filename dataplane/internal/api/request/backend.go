@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // Backend is the data node that serves requests. All methods are safe for concurrent use. Only WaitMap and the methods
@@ -46,6 +47,6 @@ type Backend interface {
 	Ready() error
 	// Isolated returns an error while this node can serve no partition, neither itself nor by forwarding.
 	Isolated() error
-	// NodeState returns the state of a node as this node sees it: "live" or "unreachable".
-	NodeState(id partition.NodeID) string
+	// NodeState returns the state of a node as this node sees it: live or unreachable.
+	NodeState(id partition.NodeID) mapjson.NodeState
 }

@@ -6,15 +6,16 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/twophase"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // primaryBackend has one partition, whose primary is in the given state.
 type primaryBackend struct {
 	scriptedBackend
-	state string
+	state mapjson.NodeState
 }
 
-func (b *primaryBackend) NodeState(partition.NodeID) string { return b.state }
+func (b *primaryBackend) NodeState(partition.NodeID) mapjson.NodeState { return b.state }
 
 func TestOnlyTimeoutsInQueuesCountAsContention(t *testing.T) {
 	t.Parallel()
@@ -33,7 +34,7 @@ func TestOnlyTimeoutsInQueuesCountAsContention(t *testing.T) {
 		"during an outage":           {"unreachable", true, 1, routing.Unavailable, routing.NotReady, routing.NotReady},
 		"possibly applied":           {"live", true, 1, routing.OutcomeUnknown, routing.NotReady, routing.NotReady},
 	} {
-		s, err := New(Options{Backend: &primaryBackend{state: test.primary}})
+		s, err := New(Options{Backend: &primaryBackend{state: mapjson.NodeState(test.primary)}})
 		if err != nil {
 			t.Fatal(err)
 		}
