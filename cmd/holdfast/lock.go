@@ -47,7 +47,8 @@ func (c *lockCommand) Run(ctx context.Context, t *terminal, kv *client.Client) e
 		_ = held.Release(ctx)
 	}()
 
-	command := exec.Command(c.Command[0], c.Command[1:]...) //nolint:noctx // runGroup passes signals on instead
+	//nolint:noctx,gosec // runGroup passes signals on instead, and the user has chosen the command
+	command := exec.Command(c.Command[0], c.Command[1:]...)
 	command.Stdin = t.in
 	command.Stdout = t.out
 	command.Stderr = t.err

@@ -231,7 +231,8 @@ func (p *tab) press(keys string, modifiers ...chromedp.Modifier) {
 		events := kb.Encode(r)
 		down := events[0]
 		up := events[len(events)-1]
-		if hasCharacter := len(events) == 3; hasCharacter && len(modifiers) == 0 {
+		hasCharacter := len(events) == 3
+		if hasCharacter && len(modifiers) == 0 {
 			down.Text = events[1].Text
 		}
 		if r == 'a' && slices.Contains(modifiers, chromedp.ModifierCtrl) {

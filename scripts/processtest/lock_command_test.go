@@ -85,7 +85,8 @@ func TestLockCommand(t *testing.T) {
 		for _, wait := range []string{"0", "300ms"} {
 			other := c.Command(t.Context(), "lock", "--max-wait", wait, "b")
 			other.Args = append(other.Args, "--", "true")
-			if out, _ := other.CombinedOutput(); other.ProcessState.ExitCode() != 3 {
+			out, _ := other.CombinedOutput()
+			if other.ProcessState.ExitCode() != 3 {
 				t.Errorf("--max-wait %s: got exit code %d, want 3: %s", wait, other.ProcessState.ExitCode(), out)
 			}
 		}

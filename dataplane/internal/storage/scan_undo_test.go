@@ -28,7 +28,8 @@ func TestScanReturnsToEarlierState(t *testing.T) {
 		var sequence uint64
 		step := func() {
 			sequence++
-			if key := drawKey(); rapid.IntRange(0, 2).Draw(rt, "kind") == 0 {
+			key := drawKey()
+			if rapid.IntRange(0, 2).Draw(rt, "kind") == 0 {
 				f.write(1, p, remove(sequence, key))
 				delete(values, key)
 			} else {
