@@ -444,7 +444,7 @@ func TestListsInBothDirections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, 8)
-		for _, key := range strings.Fields("n o/1 o/2 o/3/a o/3/b o/4 o/5 p") {
+		for key := range strings.FieldsSeq("n o/1 o/2 o/3/a o/3/b o/4 o/5 p") {
 			c.do("n1", http.MethodPut, key, nil)
 		}
 

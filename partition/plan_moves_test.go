@@ -37,7 +37,7 @@ func checkNoMoveWeakens(t rapid.TB, m *Map, plan []Move) {
 
 // ids splits a list of nodes at its spaces.
 func ids(list string) (out []NodeID) {
-	for _, id := range strings.Fields(list) {
+	for id := range strings.FieldsSeq(list) {
 		out = append(out, NodeID(id))
 	}
 	return out

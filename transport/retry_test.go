@@ -23,11 +23,9 @@ func TestRetryNow(t *testing.T) {
 		})
 		defer l.Close()
 
-		<-time.After(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		before := attempts.Load()
-		<-time.After(10 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Second)
 		if n := attempts.Load() - before; n < 5 || n > 20 {
 			t.Fatalf("got %d attempts in 10 s, want 5 to 20", n)
 		}
@@ -36,8 +34,7 @@ func TestRetryNow(t *testing.T) {
 			before = attempts.Load()
 			l.RetryNow()
 			l.RetryNow()
-			<-time.After(time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(time.Millisecond)
 			if n := attempts.Load() - before; n < 1 || n > 2 {
 				t.Errorf("got %d attempts right after RetryNow, want 1 or 2", n)
 			}

@@ -396,8 +396,7 @@ func TestFollowRejectsOtherApplication(t *testing.T) {
 		g.Start()
 		g.Leader()
 		_, err := cluster.Follow(t.Context(), cluster.FollowConfig{Coordinators: g.PeerAddrs(), Application: "other", Network: g.Host("follower")})
-		var rejected *cluster.RejectedError
-		if !errors.As(err, &rejected) {
+		if _, ok := errors.AsType[*cluster.RejectedError](err); !ok {
 			t.Errorf("got %v, want a RejectedError", err)
 		}
 	})

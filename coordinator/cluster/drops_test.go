@@ -248,8 +248,7 @@ func TestLearnerWaitsForDrop(t *testing.T) {
 
 		publishAndWait(c, mapAtEpoch(6, movedAway))
 		result <- errors.New("test")
-		<-time.After(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if *calls != 2 {
 			t.Errorf("got %d calls after an error, want 2", *calls)
 		}
@@ -271,8 +270,7 @@ func TestLearnerWaitsForDrop(t *testing.T) {
 			t.Errorf("got %v after the hook, want a request for a copy", requests)
 		}
 
-		<-time.After(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		if *calls != 2 {
 			t.Errorf("got %d calls, although the node is a learner, want 2", *calls)
 		}

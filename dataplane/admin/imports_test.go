@@ -16,7 +16,7 @@ func TestAdminClientLinksNoServerCode(t *testing.T) {
 	}
 
 	serverCode := regexp.MustCompile(`/coordinator/core/|/dataplane/internal/|/httpguard$|/prometheus/|/go-chi/`)
-	for _, path := range strings.Fields(string(out)) {
+	for path := range strings.FieldsSeq(string(out)) {
 		if serverCode.MatchString(path) {
 			t.Errorf("the admin client links %s, which only servers need", path)
 		}

@@ -680,7 +680,7 @@ func TestTooRecentTimeSaysWhenToRetry(t *testing.T) {
 func TestEarlyBasesDoNotShortenWindow(t *testing.T) {
 	t.Parallel()
 	var all []Summary
-	for _, name := range strings.Fields("R1 e1 R2 e2 e3 R3 e4") {
+	for name := range strings.FieldsSeq("R1 e1 R2 e2 e3 R3 e4") {
 		all = append(all, Summary{Name: name, IsEarly: name[0] == 'e'})
 	}
 	got := Retention{Last: 2}.expired(all)

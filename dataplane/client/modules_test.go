@@ -15,7 +15,7 @@ func TestClientNeedsFewModules(t *testing.T) {
 		t.Fatal(err)
 	}
 	allowed := []string{"github.com/cenkalti/backoff/v5", "github.com/tidwall/btree", "golang.org/x/sys", "golang.org/x/text"}
-	for _, module := range strings.Fields(string(out)) {
+	for module := range strings.FieldsSeq(string(out)) {
 		if !slices.Contains(allowed, module) {
 			t.Errorf("the client imports %s, want only %v", module, allowed)
 		}

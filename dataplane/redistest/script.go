@@ -20,7 +20,7 @@ func ParseScript(script string) (steps []Step) {
 		}
 		command, want, _ := strings.Cut(line, " -> ")
 		step := Step{Want: strings.TrimSpace(want)}
-		for _, word := range strings.Fields(command) {
+		for word := range strings.FieldsSeq(command) {
 			step.Command = append(step.Command, strings.ReplaceAll(word, `""`, ""))
 		}
 		steps = append(steps, step)

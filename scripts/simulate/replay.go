@@ -46,7 +46,7 @@ func parseFaults(text string) ([]int, error) {
 		return []int{}, nil
 	}
 	var list []int
-	for _, word := range strings.Split(text, ",") {
+	for word := range strings.SplitSeq(text, ",") {
 		n, err := strconv.Atoi(word)
 		if err != nil || n < 0 {
 			return nil, fmt.Errorf("-faults %q: want numbers separated by commas, or none", text)

@@ -328,8 +328,7 @@ func TestHTTPClients(t *testing.T) {
 		_, err := anonymous.ClientHTTP(ctx, raw, "n2.example:7070")
 		return nil, err
 	})
-	var wrongHost x509.HostnameError
-	if !errors.As(atClient.err, &wrongHost) {
+	if _, ok := errors.AsType[x509.HostnameError](atClient.err); !ok {
 		t.Errorf("server with another host: got %v, want that the client rejects it", atClient.err)
 	}
 
@@ -338,8 +337,7 @@ func TestHTTPClients(t *testing.T) {
 	must(t, err)
 	defer stranger.Close()
 	_, atClient = connect(t, server.ServerHTTP, client(stranger))
-	var unknown x509.UnknownAuthorityError
-	if !errors.As(atClient.err, &unknown) {
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](atClient.err); !ok {
 		t.Errorf("client with another CA: got %v, want that it rejects the server", atClient.err)
 	}
 }

@@ -51,7 +51,7 @@ func TestCertificateHasOneURI(t *testing.T) {
 	} {
 		writeCustom(t, dir, key, func(c *x509.Certificate) {
 			c.URIs = nil
-			for _, text := range strings.Fields(uris) {
+			for text := range strings.FieldsSeq(uris) {
 				c.URIs = append(c.URIs, uri(t, text))
 			}
 		})

@@ -164,8 +164,7 @@ func TestConnectionsDoNotPileUpBeforeFirstTurn(t *testing.T) {
 			t.Errorf("%d connections are waiting, want only the %d that are open", got, want)
 		}
 
-		<-time.After(maxNewConnWait)
-		synctest.Wait()
+		synctest.Sleep(maxNewConnWait)
 		if got := attempts - failed.Load(); got != 0 {
 			t.Errorf("%d connections are waiting after %v, want none", got, maxNewConnWait)
 		}

@@ -71,8 +71,7 @@ func TestLastAddressIsRemembered(t *testing.T) {
 				t.Errorf("%s: the lookup took %v, want %v", step.what, took, step.took)
 			}
 
-			<-time.After(lookupTimeout)
-			synctest.Wait()
+			synctest.Sleep(lookupTimeout)
 		}
 	})
 }

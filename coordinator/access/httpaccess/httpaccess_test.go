@@ -271,8 +271,7 @@ func TestFollow(t *testing.T) {
 		s.change(t, access.SetRole{Role: wide})
 		expired := follow()
 		check(expired, nil)
-		<-time.After(time.Hour)
-		synctest.Wait()
+		synctest.Sleep(time.Hour)
 		check(expired, access.ErrExpired)
 		if w := s.do("GET", "/kv/a/x", "Bearer "+s.token); w.Code != 401 || !strings.Contains(w.Body.String(), "expired") {
 			t.Errorf("got %d %s, want 401 because the token has expired", w.Code, w.Body)
@@ -337,8 +336,7 @@ func TestWrongTokensAreDelayed(t *testing.T) {
 			t.Errorf("got %d log lines, want one for the first wrong token: %s", n, s.logged())
 		}
 
-		<-time.After(denialWindow)
-		synctest.Wait()
+		synctest.Sleep(denialWindow)
 		if got := s.logged(); !strings.Contains(got, "requests=12") {
 			t.Errorf("got %s, want a summary of 12 requests", got)
 		}

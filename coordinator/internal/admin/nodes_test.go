@@ -22,7 +22,7 @@ func TestLossWithoutNode(t *testing.T) {
 		"n1 n2 n3 n4": "no acknowledged write",
 	} {
 		m := &partition.Map{Partitions: []partition.Configuration{{MinInSync: 2}}}
-		for _, n := range strings.Fields(replicas) {
+		for n := range strings.FieldsSeq(replicas) {
 			m.Partitions[0].Replicas = append(m.Partitions[0].Replicas, partition.Replica{Node: partition.NodeID(n), Store: 1})
 		}
 		if got := lossWithoutNode(m, "n1", nil); got != want {
@@ -41,7 +41,7 @@ func TestLossWithoutLastEligibleReplica(t *testing.T) {
 		"n2":    "no acknowledged write",
 	} {
 		m := &partition.Map{Partitions: []partition.Configuration{{MinInSync: 2}}}
-		for _, n := range strings.Fields(eligible) {
+		for n := range strings.FieldsSeq(eligible) {
 			m.Partitions[0].Eligible = append(m.Partitions[0].Eligible, partition.Replica{Node: partition.NodeID(n), Store: 1})
 		}
 		if got := lossWithoutNode(m, "n1", nil); got != want {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"testing"
 )
 
@@ -41,7 +42,7 @@ func (tb *TB) TempDir() string {
 
 // End runs the cleanup functions in reverse order, like the end of a test.
 func (tb *TB) End() {
-	for i := len(tb.cleanups) - 1; i >= 0; i-- {
-		tb.cleanups[i]()
+	for _, cleanup := range slices.Backward(tb.cleanups) {
+		cleanup()
 	}
 }

@@ -129,8 +129,7 @@ func checkHTTPAddr(ctx context.Context, n *partition.Node, certificates *certs.S
 // dialCause returns the cause of a failed connection without the port numbers. These differ for each
 // attempt, so the node would log every failure as a new reason.
 func dialCause(err error) error {
-	var op *net.OpError
-	if errors.As(err, &op) {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
 		return op.Err
 	}
 	return err

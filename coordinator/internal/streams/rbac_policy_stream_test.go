@@ -122,8 +122,7 @@ func TestRBACPolicyStream(t *testing.T) {
 		slow.mu.Lock()
 		slow.full = false
 		slow.mu.Unlock()
-		<-time.After(policyRetryInterval)
-		synctest.Wait()
+		synctest.Sleep(policyRetryInterval)
 		check("connection with room again", slow, 5)
 		check("sent once", old, 5)
 

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -56,8 +57,8 @@ func (m withCluster) Run() int {
 func startCluster() (address string, stop func() error, err error) {
 	stops := []func() error{}
 	stop = func() (err error) {
-		for i := len(stops) - 1; i >= 0; i-- {
-			err = errors.Join(err, stops[i]())
+		for _, stop := range slices.Backward(stops) {
+			err = errors.Join(err, stop())
 		}
 		return err
 	}

@@ -22,8 +22,7 @@ func TestConditionalRead(t *testing.T) {
 	if v != nil {
 		t.Errorf("unchanged value: got %+v, want no value", v)
 	}
-	var e *client.Error
-	if !errors.As(err, &e) {
+	if e, ok := errors.AsType[*client.Error](err); !ok {
 		t.Errorf("unchanged value: got %v, want a *client.Error", err)
 	} else if e.Info.Node != "n1" {
 		t.Errorf("unchanged value: got node %q, want n1", e.Info.Node)

@@ -87,8 +87,7 @@ func (r *Registry) GaugeFunc(name, help string, read func() float64) {
 // register registers c, or returns the same collector if the process already has it.
 func register[C prometheus.Collector](r *Registry, c C) C {
 	err := r.to.Register(c)
-	var exists prometheus.AlreadyRegisteredError
-	if errors.As(err, &exists) {
+	if exists, ok := errors.AsType[prometheus.AlreadyRegisteredError](err); ok {
 		if existing, ok := exists.ExistingCollector.(C); ok {
 			return existing
 		}

@@ -35,8 +35,7 @@ func walWithTruncatedPart(t *testing.T, o Options) (dir string, last uint64, tru
 	}
 	synctest.Wait() // the flusher truncates the WAL
 	write(20)
-	<-time.After(2 * idleAfter)
-	synctest.Wait()
+	synctest.Sleep(2 * idleAfter)
 
 	dir = crashImage(t, f.dir)
 	first := filepath.Base(segmentPaths(t, dir)[0])

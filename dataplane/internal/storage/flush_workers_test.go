@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -69,8 +68,7 @@ func (g *gatedEngine) add(p *gatedPartition, entries uint64) {
 
 // waiting lets the flusher work, and returns the partitions whose flushes then wait at their gates.
 func (g *gatedEngine) waiting() []*gatedPartition {
-	<-time.After(2 * idleFlushTick) // virtual time
-	synctest.Wait()
+	synctest.Sleep(2 * idleFlushTick) // virtual time
 	return slices.DeleteFunc(slices.Clone(g.partitions), func(p *gatedPartition) bool { return !p.isWaiting.Load() })
 }
 

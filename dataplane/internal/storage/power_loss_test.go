@@ -234,8 +234,8 @@ func (f *unsyncedFile) forget(image, name string) error {
 	if err != nil {
 		return err
 	}
-	for i := len(f.unsynced) - 1; i >= 0; i-- {
-		if _, err := file.WriteAt(f.unsynced[i].before, f.unsynced[i].offset); err != nil {
+	for _, write := range slices.Backward(f.unsynced) {
+		if _, err := file.WriteAt(write.before, write.offset); err != nil {
 			return disk.JoinClose(err, file)
 		}
 	}

@@ -122,8 +122,7 @@ func (k Kind) Errorf(format string, args ...any) error {
 
 // Of returns the kind of an error from Errorf, and Internal for any other error.
 func Of(err error) Kind {
-	var e kindError
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[kindError](err); ok {
 		return e.kind
 	}
 	return Internal

@@ -59,8 +59,7 @@ func (n *testNode) read(count int64) { n.change(func() { n.totals.Reads += count
 
 // pass lets virtual time pass, and waits for the recorder.
 func pass(d time.Duration) {
-	<-time.After(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func wantReads(t *testing.T, got *status.NodeTraffic, want ...[2]int64) {

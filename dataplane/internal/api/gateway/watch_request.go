@@ -67,7 +67,7 @@ func (s *stream) parse() (q watch.Request, p *problem) {
 // parameter, the header does not make a node of an earlier release reject the watch.
 func prefersWholeTransactions(h http.Header) bool {
 	for _, line := range h[headerPrefer] {
-		for _, preference := range strings.Split(quotedString.ReplaceAllString(line, ""), ",") {
+		for preference := range strings.SplitSeq(quotedString.ReplaceAllString(line, ""), ",") {
 			name, _, _ := strings.Cut(preference, ";")
 			name, _, _ = strings.Cut(name, "=")
 			if strings.EqualFold(strings.TrimSpace(name), "whole-transactions") {

@@ -51,8 +51,7 @@ func TestFewWatchesStartAtOnce(t *testing.T) {
 			t.Errorf("%d have started after one was released twice, want %d", got, startSlots)
 		}
 
-		<-time.After(maxStartTime)
-		synctest.Wait()
+		synctest.Sleep(maxStartTime)
 		if got := started.Load(); got != 2*startSlots {
 			t.Errorf("%d have started after the slots have expired, want %d", got, 2*startSlots)
 		}

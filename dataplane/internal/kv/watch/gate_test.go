@@ -160,8 +160,7 @@ func (c *testClient) wantAfter(d time.Duration, want string) {
 	c.w.t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); {
 		c.w.feed()
-		<-time.After(hubCheckInterval)
-		synctest.Wait()
+		synctest.Sleep(hubCheckInterval)
 		for len(c.messages) > 0 {
 			c.receive(<-c.messages)
 		}

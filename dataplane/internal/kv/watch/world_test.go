@@ -253,8 +253,7 @@ func (w *world) collect(messages chan *Content) (all []string, cursor string) {
 	for range 5 {
 		w.feed()
 		synctest.Wait()
-		<-time.After(hubCheckInterval)
-		synctest.Wait()
+		synctest.Sleep(hubCheckInterval)
 	}
 	for {
 		select {

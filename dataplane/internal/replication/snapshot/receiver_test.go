@@ -149,8 +149,7 @@ func TestIdleTransferEnds(t *testing.T) {
 			}
 		}
 
-		<-time.After(p.receiver.idleTimeout + time.Second)
-		synctest.Wait()
+		synctest.Sleep(p.receiver.idleTimeout + time.Second)
 		p.receiver.mu.Lock()
 		defer p.receiver.mu.Unlock()
 		if n := len(p.receiver.open); n != 0 {

@@ -105,8 +105,7 @@ func TestTransferEndsWithoutNewConnection(t *testing.T) {
 			t.Errorf("sender gave up after %v, want at most %v", took, resumeTimeout+2*time.Second)
 		}
 
-		<-time.After(resumeTimeout)
-		synctest.Wait()
+		synctest.Sleep(resumeTimeout)
 		if p.installed != nil {
 			t.Error("incomplete snapshot installed")
 		}

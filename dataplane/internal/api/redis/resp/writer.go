@@ -110,11 +110,7 @@ func (w *Writer) writeLine(r *Reply) {
 	w.writeByte(r.Type(w.Version))
 	write(w, r.bytes) // this is set only for a packed number
 	for i := range len(r.text) {
-		c := r.text[i]
-		if c < ' ' {
-			c = ' '
-		}
-		w.writeByte(c)
+		w.writeByte(max(r.text[i], ' '))
 	}
 	write(w, "\r\n")
 }
