@@ -361,7 +361,8 @@ func TestListOmitsExpiredValuesBeforeTheSweep(t *testing.T) {
 				for _, e := range content.Events {
 					if e.Kind == watch.Synced {
 						cancel()
-					} else if e.Kind == watch.Item {
+					}
+					if e.Kind == watch.Item {
 						initial = append(initial, string(e.Item.Name))
 					}
 				}

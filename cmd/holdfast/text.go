@@ -163,8 +163,9 @@ func describeReceiver(r client.ResponseInfo) string {
 		return r.Node + ", a secondary of " + r.Partition
 	case mapjson.RoleNone:
 		return r.Node + ", which has no replica of " + r.Partition
+	default:
+		return r.Node
 	}
-	return r.Node
 }
 
 func milliseconds(d time.Duration) string {

@@ -176,7 +176,8 @@ func (l *lister) run() error {
 		result.add(&page)
 		result.check()
 
-		if l.query.Advance(&page); !page.More || l.query.Previous == nil {
+		l.query.Advance(&page)
+		if !page.More || l.query.Previous == nil {
 			return nil
 		}
 	}
@@ -274,7 +275,8 @@ func (l *lister) readPartition(q *listing.Query, id partition.ID) (page listing.
 	}
 
 	p := sources[w.pick(len(sources))]
-	before, state := p.views[id], p.states[id]
+	before := p.views[id]
+	state := p.states[id]
 	q, _, err := wire.DecodeListRequest(wire.AppendListRequest(nil, q, nil))
 	if err != nil {
 		w.fail(violation.Internal, "a list request cannot be decoded: %v", err)

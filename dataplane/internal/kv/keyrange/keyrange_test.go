@@ -16,7 +16,8 @@ var anyKey = rapid.SliceOfN(rapid.SampledFrom([]byte{0, 'a', 'b', 0xff}), 1, 3)
 func TestRangeOfPrefixHasKeysWithPrefix(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		prefix, key := anyKey.Draw(t, "prefix"), anyKey.Draw(t, "key")
+		prefix := anyKey.Draw(t, "prefix")
+		key := anyKey.Draw(t, "key")
 		if got, want := OfPrefix(prefix).Contains(key), bytes.HasPrefix(key, prefix); got != want {
 			t.Errorf("prefix %q contains %q: got %t, want %t", prefix, key, got, want)
 		}

@@ -131,13 +131,15 @@ func Begin(id uint64, m *partition.Map, skipped ...partition.ID) (*Attempt, []Re
 	}
 
 	a := newAttempt(id, m)
-	return a, a.addHolds(id, partitions, nil)
+	requests := a.addHolds(id, partitions, nil)
+	return a, requests
 }
 
 // BeginRange is like Begin, for the writes to some keys in some partitions.
 func BeginRange(id uint64, m *partition.Map, partitions []partition.ID, keys keyrange.Set) (*Attempt, []Request) {
 	a := newAttempt(id, m)
-	return a, a.addHolds(id, partitions, &replica.HoldScope{Keys: keys})
+	requests := a.addHolds(id, partitions, &replica.HoldScope{Keys: keys})
+	return a, requests
 }
 
 func newAttempt(id uint64, m *partition.Map) *Attempt {
