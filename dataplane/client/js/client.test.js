@@ -195,6 +195,14 @@ describe("a client", { concurrency: true }, () => {
     assert.ok((await store.list("nothing/").next()).done);
   });
 
+  it("lists more than 1,000 keys as one snapshot", async (t) => {
+    await store.batch(Array.from({ length: 1000 }, (_, i) => ({ op: "put", key: `many/${i}`, value: "" })));
+    await store.put("many/last", "");
+    const fetched = t.mock.method(globalThis, "fetch");
+    assert.equal((await Array.fromAsync(store.list("many/"))).length, 1001);
+    assert.equal(fetched.mock.callCount(), 1);
+  });
+
   it("lists each key on its own", async (t) => {
     await store.put("own/a", "1");
     const fetched = t.mock.method(globalThis, "fetch");

@@ -211,7 +211,7 @@ export interface ListOptions extends Abortable {
   before?: string;
   /** Begins with the last key. */
   reverse?: boolean;
-  /** The number of keys in a request, 1,000 by default. Each page is a snapshot. */
+  /** The keys in a page, which is a snapshot: up to 10,000 by default. Lower it if you stop after a few keys. */
   pageSize?: number;
   /** Reads each key on its own instead of a snapshot of each page, and so never pauses a writer. */
   perKey?: boolean;

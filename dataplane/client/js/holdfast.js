@@ -23,6 +23,7 @@ const MAX_BACKOFF = 5_000;
 const MIN_LOCK_TTL = 1_000;
 const MAX_TOKEN_TTL = 5 * 365 * 86_400_000; // keeps the TTL of a fencing token's key within the nodes' limit
 const LOCK_RETRY_DELAY = 100;
+const MAX_PAGE_SIZE = 10_000;
 const MAX_TIMER = 2 ** 31 - 1; // a longer timer would fire at once
 
 // fetch does not report the progress of an upload, so timeouts allow for a link of 128 kbit/s.
@@ -158,8 +159,10 @@ export class Holdfast {
     checkPrefix(prefix);
     const { values, after, before, reverse, pageSize, perKey, signal } = options;
 
+    // Only a snapshot is worth the memory of a large page at the node.
+    const limit = pageSize ?? (perKey ? undefined : MAX_PAGE_SIZE);
     /** @type {Query} */
-    const query = { prefix, values, after: after ?? undefined, before: before ?? undefined, limit: pageSize };
+    const query = { prefix, values, after: after ?? undefined, before: before ?? undefined, limit };
     if (reverse) query.reverse = true;
     if (perKey) query.consistency = "per_key";
     const bound = reverse ? "before" : "after";
