@@ -1,5 +1,7 @@
 // Package problemcode names the codes of HTTP errors that Holdfast's own clients and relays act on, so that both sides
 // spell them alike. The constants have no type, because the Go client promises a string.
+//
+// This package is not a supported API: it may change in any release.
 package problemcode
 
 // The API reference describes these codes.

@@ -118,14 +118,29 @@ func sentProblems(t *testing.T) map[string]bool {
 		"../httpprofile/profile.go",
 	)
 
+	literals := codeLiterals(t)
 	for _, path := range sources {
 		source, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, m := range definition.FindAllStringSubmatch(string(source), -1) {
+		for _, m := range definition.FindAllStringSubmatch(literals.Replace(string(source)), -1) {
 			problems[cmp.Or(numbers[m[1]], m[1])+" "+m[2]] = true
 		}
 	}
 	return problems
+}
+
+// codeLiterals replaces the constants of package problemcode with their values.
+func codeLiterals(t *testing.T) *strings.Replacer {
+	t.Helper()
+	source, err := os.ReadFile("../../../transport/problemcode/problemcode.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var pairs []string
+	for _, m := range regexp.MustCompile(`(\w+) += ("[a-z-]+")`).FindAllStringSubmatch(string(source), -1) {
+		pairs = append(pairs, "problemcode."+m[1], m[2])
+	}
+	return strings.NewReplacer(pairs...)
 }
