@@ -34,7 +34,7 @@ func withoutFaults(w *world, plan func()) {
 		networkProfile:     networkProfile{inOrder: true, stormDelay: time.Second},
 		processProfile:     processProfile{slowCommits: 0.02},
 		replicationProfile: replicationProfile{snapshotTime: 10 * time.Millisecond, flushInterval: p.flushInterval},
-		clientProfile:      clientProfile{callInterval: 30 * time.Millisecond, longTimeouts: true, reads: 0.5},
+		clientProfile:      clientProfile{callInterval: 30 * time.Millisecond, longTimeouts: true, reads: 0.5, promptLists: true},
 	}
 	w.settings = partition.Settings{Partitions: 4, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: p.nodes}
 	w.startFaults = plan

@@ -115,13 +115,14 @@ func (p *process) askToHold(q hold.Request, reply func([]hold.Reply, error)) {
 	}
 
 	// A node may take the others for distant, and then holds for longer than they do.
-	if !w.healed && (q.ID+uint64(to))%distantHolds == 0 {
+	mayDelay := !w.healed && !w.profile.promptLists
+	if mayDelay && (q.ID+uint64(to))%distantHolds == 0 {
 		q.RoundTrip = 2 * hold.UsualLimit
 	}
 
 	timeout := q.Timeout()
 	delay := time.Duration(0)
-	if !w.healed && w.chance(slowHolds) {
+	if mayDelay && w.chance(slowHolds) {
 		delay = w.between(0, 5*hold.UsualLimit)
 		timeout += delay
 	}

@@ -85,7 +85,7 @@ func (w *world) drawListQuery() listing.Query {
 		Values:       true,
 		Reverse:      w.chance(0.3),
 		OmitsExpired: true,
-		IsSnapshot:   w.chance(0.85),
+		IsSnapshot:   !w.profile.perKeyLists && w.chance(0.85),
 		NamesOnly:    w.chance(0.15),
 	}
 	if w.chance(0.4) {
@@ -115,7 +115,7 @@ func (w *world) list(n *node, q listing.Query, done func(error)) {
 		l.query = listing.Query{Prefix: q.Prefix, After: q.After, Limit: q.Limit, MaxBytes: q.MaxBytes, Values: q.Values}
 	}
 
-	if w.chance(0.5) {
+	if !w.profile.promptLists && w.chance(0.5) {
 		l.latency = w.between(50*time.Millisecond, 120*time.Millisecond)
 	}
 

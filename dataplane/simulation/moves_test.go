@@ -57,6 +57,8 @@ func TestRollingRestartCausesNoPause(t *testing.T) {
 		w.profile.slowCommits = 0
 		w.profile.reads = 0
 		w.profile.callInterval = 10 * time.Millisecond
+		// Here, a list's hold runs at its own node, even one that exits. Real nodes leave it to a primary.
+		w.profile.perKeyLists = true
 	}, func(w *world, r *Result) {
 		if r.Coverage[gracefulShutdowns] < 5 || r.Coverage[handoversRequested] == 0 {
 			t.Errorf("seed %d: %d graceful shutdowns and %d handovers, want at least 5 and 1",

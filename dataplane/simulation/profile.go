@@ -75,6 +75,8 @@ type clientProfile struct {
 	conditional  float64       // share of writes
 	ttls         float64       // share of puts
 	idempotent   float64       // share of writes with an Idempotency-Key
+	promptLists  bool          // no list is delayed on purpose, and neither is a hold
+	perKeyLists  bool          // lists ask for no snapshot, and so never make a write wait
 }
 
 type twoPhaseProfile struct {
