@@ -150,6 +150,12 @@ func (n captureNode) LongestRoundTrip() time.Duration { return n.cluster.clock.L
 
 // Hold implements capture.Node.
 func (n captureNode) Hold(q *hold.Request) []hold.Reply {
+	if d := q.UndoTime(); d > 0 {
+		for _, id := range q.Partitions {
+			n.replicas.storage.KeepRecent(id, d)
+		}
+	}
+
 	replies := n.replicas.executors.Hold(q)
 	if !hold.IsDraining(replies) {
 		return replies

@@ -198,12 +198,16 @@ func (c *testCluster) renameKeys(maxPause time.Duration) (stop func()) {
 
 func withRedisPort(c *Config) { c.RedisAddr = "127.0.0.1:0" }
 
-// A Redis command has less than 3 s, which the rounds of a hold and the rest before it must fit into.
+// A Redis command has less than 3 s, which the rounds of a hold and the rest before it must fit into. A second hold
+// would not, so none of the frequent flushes may take the writes after the first.
 func TestCountsSucceedAcrossRegions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const oneWay = 75 * time.Millisecond
-		c := newConfiguredCluster(t, 5, 8, withRedisPort)
+		c := newConfiguredCluster(t, 5, 8, func(c *Config) {
+			withRedisPort(c)
+			smallLimits(c)
+		})
 		c.delayLinks(oneWay)
 		defer c.renameKeys(oneWay)()
 

@@ -302,8 +302,11 @@ func (f *flusher) scheduleRetry(id partition.ID, err error) {
 }
 
 // canFlush reports whether a flush of the partition may begin.
-func (f *flusher) canFlush(id partition.ID, now time.Time) bool {
-	return !f.workers.isFlushing(id) && !now.Before(f.retryAt[id])
+func (f *flusher) canFlush(p *Partition, now time.Time) bool {
+	if p.isKept(now) && !f.engine.SlowsWrites() {
+		return false
+	}
+	return !f.workers.isFlushing(p.id) && !now.Before(f.retryAt[p.id])
 }
 
 // pauseFor delays the next flush of any partition.
@@ -345,7 +348,7 @@ func (f *flusher) largestWhere(eligible func(partition.ID, *Partition) bool) (be
 	largest := int64(-1) // even an empty memtable can be chosen
 	now := time.Now()
 	for id, h := range f.engine.handles {
-		if h.current == nil || !f.canFlush(id, now) {
+		if h.current == nil || !f.canFlush(h.current, now) {
 			continue
 		}
 		if bytes, unflushed := h.current.unflushedSize(); unflushed && bytes > largest && eligible(id, h.current) {

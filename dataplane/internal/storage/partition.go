@@ -54,6 +54,7 @@ type Partition struct {
 	flushErr     error                    // why no flush is possible any more
 	file         *partitionfile.File      // nil until the first flush
 	emptyRanges  emptyRanges              // the ranges in which lists have recently found no key
+	kept         keptPeriod               // when lists may still have to undo the writes of mutable
 	retired      bool                     // the replica was dropped or replaced, and totalBytes excludes it
 }
 

@@ -170,6 +170,12 @@ func (c *Comparison) Add(
 	return shown, true
 }
 
+// HasLostCut reports whether a flush has taken a write that the replica would have to undo for an exact cut.
+func (c *Comparison) HasLostCut(id partition.ID, r *history.Recent) bool {
+	cut := c.query.At
+	return cut != nil && cut.Exact != nil && len(cut.Offsets) > 0 && !r.Reaches(cut.of(id).Sequence, c.covers)
+}
+
 // addLocks notes the keys that locks may change (S2). It returns false if a write of the cut still waits for its Finish,
 // which gives the value its ETag (S3).
 func (c *Comparison) addLocks(locks []*entry.Entry) (hasAllWrites bool) {

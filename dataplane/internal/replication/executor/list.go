@@ -126,6 +126,12 @@ func (l *localList) add(
 		lineage = from.view.Lineage
 	}
 
+	// Only the primary has learned of the hold, and postpones its flush.
+	if from.hasView() && !from.view.Serving && l.comparison.HasLostCut(id, recent) {
+		l.unserved = append(l.unserved, id)
+		return shown, false
+	}
+
 	current := l.comparison.Offset(id, lineage, recent)
 	if shown, ok = l.comparison.Add(&current, recent, undo); !ok {
 		l.unserved = append(l.unserved, id)

@@ -36,7 +36,7 @@ type Request struct {
 	ID         uint64 // the random ID of the attempt, which a hold and its resume share
 	IsResume   bool
 	Partitions []partition.ID
-	// Scope restricts the hold to the writes that a list needs. It is nil for a backup, and in a resume.
+	// Scope restricts the hold to the writes that a list needs. It is nil for a backup, and empty in a list's resume.
 	Scope *replica.HoldScope
 	// IsRepeated means that the receiver asks its replicas again, because their range holds were draining. It is not sent.
 	IsRepeated bool
@@ -64,6 +64,15 @@ func (q *Request) Timeout() time.Duration {
 		return min(drainTimeout+2*q.RoundTrip, maxLimit)
 	}
 	return q.limit()
+}
+
+// UndoTime returns how long the primaries should stay able to undo the writes that follow the request, which is zero
+// unless it resumes the hold of a list. The list arrives after three messages, and may then have to wait for a Finish.
+func (q *Request) UndoTime() time.Duration {
+	if q.IsResume && q.Scope != nil {
+		return 3 * q.RoundTrip
+	}
+	return 0
 }
 
 // Reply is a node's result for one partition of a request.
@@ -188,6 +197,9 @@ func (a *Attempt) Reply(q Request, replies []Reply, err error) []Request {
 	resumes := make([]Request, len(a.holds))
 	for i, h := range a.holds {
 		resumes[i] = Request{To: h.To, ID: h.ID, IsResume: true, Partitions: h.Partitions}
+		if h.Scope != nil {
+			resumes[i].Scope = &replica.HoldScope{}
+		}
 	}
 	return resumes
 }
