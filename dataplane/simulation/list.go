@@ -87,6 +87,7 @@ func (w *world) drawListQuery() listing.Query {
 		OmitsExpired: true,
 		IsSnapshot:   !w.profile.perKeyLists && w.chance(0.85),
 		NamesOnly:    w.chance(0.15),
+		IsBusy:       w.chance(0.3),
 	}
 	if w.chance(0.4) {
 		q.Limit = 1 + w.pick(3)

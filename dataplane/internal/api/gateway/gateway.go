@@ -26,6 +26,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/health"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
@@ -80,6 +81,7 @@ type Gateway struct {
 	server       *server
 	initialReads *budget.Budget // limits how many watches read initial contents or missed changes at a time
 	watches      *watches
+	busyRanges   listing.BusyRanges
 
 	nodeHeader         []string // the value of Holdfast-Node
 	sharedSettings     map[string]string

@@ -128,14 +128,17 @@ func (req *listRequest) readPage() (listing.Page, *problem) {
 	if p != nil {
 		return listing.Page{}, p
 	}
-	if q := &req.query; (q.Reverse || q.Before != nil) && m.ClusterVersion < partition.ClusterVersion6 {
+	q := &req.query.Query
+	if (q.Reverse || q.Before != nil) && m.ClusterVersion < partition.ClusterVersion6 {
 		return listing.Page{}, badParameter.with("reverse and before need cluster version 6; " +
 			"upgrade all servers, and run holdfast upgrade finish")
 	}
 
 	ctx, cancel := context.WithTimeout(req.r.Context(), req.query.timeout)
 	defer cancel()
-	page, err := listing.Gather(ctx, req.gateway.backend, &req.query.Query, req.reservePage)
+	q.IsBusy = req.gateway.busyRanges.Contains(q)
+	page, err := listing.Gather(ctx, req.gateway.backend, q, req.reservePage)
+	req.gateway.busyRanges.Note(q, &page)
 	if _, p := req.servingMap(); p != nil { // the page may have waited for the map that begins a restore
 		return listing.Page{}, p
 	}

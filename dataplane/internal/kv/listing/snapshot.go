@@ -129,7 +129,7 @@ func (s *search) read() (Page, error) {
 	if err != nil {
 		return Page{}, err
 	}
-	page, err := s.readAt(cut)
+	page, cut, err := s.firstAttempt(cut)
 	if err != nil {
 		return Page{}, err
 	}
@@ -146,6 +146,7 @@ func (s *search) read() (Page, error) {
 		needsHold := hasLaterPages && tries == 0
 		if s.isUnchanged(&page, keys) && !needsHold {
 			page.At = cut.exactFor(keys, &page)
+			page.HasMetChange = tries > 0
 			return page, nil
 		}
 
@@ -169,6 +170,22 @@ func (s *search) read() (Page, error) {
 			return Page{}, fmt.Errorf("%w, because the keys kept changing or stayed locked: %w", ErrNoSnapshot, err)
 		}
 	}
+}
+
+// firstAttempt reads the page at a cut. For a busy range it probes first, and returns only the probe if that has found
+// a change. It also returns the cut that it has used last.
+func (s *search) firstAttempt(cut *Cut) (Page, *Cut, error) {
+	if s.query.IsBusy && !s.query.Continues { // later pages need a hold anyway
+		keys := s.query.Range()
+		probe, err := s.probe(cut)
+		if err != nil || !s.isUnchanged(&probe, keys) {
+			return probe, cut, err
+		}
+		cut = cut.exactFor(keys, &probe)
+	}
+
+	page, err := s.readAt(cut)
+	return page, cut, err
 }
 
 // currentCut returns offsets that are committed by now.
