@@ -71,6 +71,10 @@ func everydayCases(limit int64) (cases []everydayCase) {
 			add(oneConnection(1, caller{overRedis, l, megabytes.set}), "Redis: SET of 1 MB at %v", l)
 		}
 	}
+	for _, l := range []link{near, far} {
+		add(beginMirror(kilobytes, l), "watch: a mirror begins with 1,000 keys of 1 kB at %v", l)
+		add(followTransactions(l), "watch: a mirror shows a transaction at %v", l)
+	}
 	addRequests(overHTTP2, 16, pages, far)
 	addRequests(overRedis, 16, pages, far)
 	add(pools(overHTTP1, 1, 300), "HTTP/1.1: pool of 300 from one address")
@@ -111,8 +115,10 @@ func randomValue(size int) string {
 
 // key is as long as an application's, so that a long pipeline does not fit into the socket buffers.
 func (k keySet) key(number int) string {
-	return fmt.Sprintf("cache:product:%d:%032d", len(k.value), number%k.count)
+	return fmt.Sprintf("%s%032d", k.prefix(), number%k.count)
 }
+
+func (k keySet) prefix() string { return fmt.Sprintf("cache:product:%d:", len(k.value)) }
 
 func (k keySet) get(number int) []string { return []string{"GET", k.key(number)} }
 func (k keySet) set(number int) []string { return []string{"SET", k.key(number), k.value} }
