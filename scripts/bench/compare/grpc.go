@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -62,12 +63,37 @@ func (c etcdClients) term(ctx context.Context) (uint64, error) {
 	return response.Get().Header.RaftTerm, nil
 }
 
+// leader returns the client of the member that leads.
+func (c etcdClients) leader(ctx context.Context) (*etcdGRPC, error) {
+	for _, s := range c {
+		status, err := s.client.Status(ctx, s.client.Endpoints()[0])
+		if err != nil {
+			return nil, err
+		}
+		if status.Leader == status.Header.MemberId {
+			return s, nil
+		}
+	}
+	return nil, errors.New("etcd has no leader")
+}
+
 // newCall is speed.System.NewCall. A transaction stands for a pipeline, which only the fill uses.
 func (c etcdClients) newCall(w speed.Workload, connection int, next func() string, value []byte) load.Call {
-	s := c[connection%len(c)]
+	var s *etcdGRPC
+	if !w.IsDirect {
+		s = c[connection%len(c)]
+	}
 	nextPair := w.KeyPairs(next)
-	return func(ctx context.Context, _ int) error {
+	return func(ctx context.Context, _ int) (err error) {
+		if s == nil {
+			if s, err = c.leader(ctx); err != nil {
+				return err
+			}
+		}
+
 		switch {
+		case w.IsList:
+			return s.expectPrefix(ctx, speed.ListedPrefix(next()))
 		case w.IsTransaction:
 			return s.transact(ctx, w.IsRead, nextPair, value)
 		case w.IsRead:
@@ -91,6 +117,18 @@ func (s *etcdGRPC) expect(ctx context.Context, key string, value []byte) error {
 		return err
 	}
 	return expectValue(response.Get(), key, value)
+}
+
+// expectPrefix lists the keys and the values of a prefix, and counts them.
+func (s *etcdGRPC) expectPrefix(ctx context.Context, prefix string) error {
+	var response clientv3.OpResponse
+	if err := s.do(ctx, clientv3.OpGet(prefix, clientv3.WithPrefix()), &response); err != nil {
+		return err
+	}
+	if found := len(response.Get().Kvs); found != speed.ListedKeys {
+		return fmt.Errorf("%s has %d keys, want %d", prefix, found, speed.ListedKeys)
+	}
+	return nil
 }
 
 // transact writes or reads two keys in a transaction. It chooses them as for Holdfast.

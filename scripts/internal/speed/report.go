@@ -41,7 +41,7 @@ func (r *Report) MeasureRates(ctx context.Context, dir string, etcd, valkey *Sys
 	}
 	return WithBuilds(dir, builds, func(systems []*System) error {
 		for _, name := range []string{
-			"put", "get", "txn-local", "txn-get-local", "txn", "txn-get",
+			"put", "get", "put-direct", "get-direct", "txn-local", "txn-get-local", "txn-local-direct", "list", "txn", "txn-get",
 			"set", "redis-get", "set-16-cluster", "redis-get-16-cluster", "set-16", "redis-get-16",
 		} {
 			other := etcd
@@ -119,7 +119,7 @@ func (r *Report) peakMemory(s *System) (peak int64) {
 // headlines returns the rates that the README shows. They include those in which Holdfast loses to each store.
 func (r *Report) headlines() []comparison {
 	var shown []comparison
-	for _, name := range []string{"put", "get", "txn", "set", "redis-get"} {
+	for _, name := range []string{"put", "put-direct", "get", "list", "txn", "set", "redis-get"} {
 		isNamed := func(c comparison) bool { return c.title == workloads[name].Title }
 		if i := slices.IndexFunc(r.rates, isNamed); i >= 0 {
 			shown = append(shown, r.rates[i])

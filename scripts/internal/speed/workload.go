@@ -20,7 +20,8 @@ type Workload struct {
 	Title         string
 	IsRead        bool
 	IsTransaction bool // each request has the two keys that KeyPairs chooses
-	IsDirect      bool // each HTTP request goes to the primary of its key
+	IsDirect      bool // each HTTP request goes to the primary of its key, and each of etcd to its leader
+	IsList        bool // each request lists the keys and values of ListedPrefix
 	Pipeline      int  // commands that a connection sends at once in the Redis protocol; 0: HTTP
 
 	isAtClusterPort bool // Holdfast orders a pipeline only within each slot, and a failover ends the run with MOVED
@@ -34,13 +35,17 @@ type Workload struct {
 
 var workloads = map[string]Workload{
 	"put":                  {Title: "PUT"},
+	"put-direct":           {Title: "PUT, direct", IsDirect: true},
 	"put-keyed":            {Title: "PUT with an Idempotency-Key", isKeyed: true},
 	"put-ttl":              {Title: "PUT with a TTL", hasTTL: true},
 	"get":                  {Title: "GET", IsRead: true},
+	"get-direct":           {Title: "GET, direct", IsRead: true, IsDirect: true},
 	"get-ttl":              {Title: "GET with a TTL", IsRead: true, hasTTL: true},
 	"get-connect":          {Title: "GET with a new connection", IsRead: true, reconnects: true},
+	"list":                 {Title: "List of 10 keys", IsRead: true, IsList: true},
 	"txn":                  {Title: "Transaction of 2 PUTs, 2 partitions", IsTransaction: true},
 	"txn-local":            {Title: "Transaction of 2 PUTs, 1 partition", IsTransaction: true, isLocal: true},
+	"txn-local-direct":     {Title: "Transaction of 2 PUTs, 1 partition, direct", IsTransaction: true, IsDirect: true, isLocal: true},
 	"txn-get":              {Title: "Transaction of 2 GETs, 2 partitions", IsTransaction: true, IsRead: true},
 	"txn-get-local":        {Title: "Transaction of 2 GETs, 1 partition", IsTransaction: true, IsRead: true, isLocal: true},
 	"set":                  {Title: "Redis SET", Pipeline: 1},
@@ -177,9 +182,29 @@ func (w Workload) transactionCall(conn *load.Conn, next func() string, value []b
 	}
 }
 
+// ListedKeys is the number of keys that have the same ListedPrefix.
+const ListedKeys = 10
+
+// ListedPrefix returns a key without its last digit.
+func ListedPrefix(key string) string { return key[:len(key)-1] }
+
+func listCall(conn *load.Conn, next func() string, value []byte) load.Call {
+	return func(context.Context, int) error {
+		r := load.Request{Method: http.MethodGet, Path: "/v1/kv?values=true&prefix=" + ListedPrefix(next())}
+		body, err := conn.Do(&r)
+		if err == nil && bytes.Count(body, value) != ListedKeys {
+			return fmt.Errorf("GET %s returned %.300q, not %d values", r.Path, body, ListedKeys)
+		}
+		return err
+	}
+}
+
 func (w Workload) httpCall(conn *load.Conn, next func() string, value []byte) load.Call {
-	if w.IsTransaction {
+	switch {
+	case w.IsTransaction:
 		return w.transactionCall(conn, next, value)
+	case w.IsList:
+		return listCall(conn, next, value)
 	}
 	return w.keyCall(conn, "/v1/kv/", next, value)
 }
