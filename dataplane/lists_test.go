@@ -206,7 +206,7 @@ func TestCountsSucceedAcrossRegions(t *testing.T) {
 		const oneWay = 75 * time.Millisecond
 		c := newConfiguredCluster(t, 5, 8, func(c *Config) {
 			withRedisPort(c)
-			smallLimits(c)
+			c.MemtableSize = 128 << 10
 		})
 		c.delayLinks(oneWay)
 		defer c.renameKeys(oneWay)()

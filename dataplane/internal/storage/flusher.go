@@ -57,6 +57,8 @@ type flusher struct {
 	isResting bool                       // the pause until notBefore follows a successful flush, not a failure
 	retryAt   map[partition.ID]time.Time // when each failed flush may be retried
 
+	listWaitBegan time.Time // since when the next flush has waited for lists, or zero; see keep_recent.go
+
 	memoryLimit int64     // the last result of usefulMemory
 	measuredAt  time.Time // the time of that result
 
@@ -219,10 +221,11 @@ func (f *flusher) beginNextFlush() (hasBegun bool) {
 		return false
 	}
 	id, found := f.chooseOrRewrite(memory, wal)
-	if !found {
+	if found && f.waitsForList(id, max(memory, wal)) {
 		return false
 	}
-	return f.workers.begin(id, urgency)
+	f.listWaitBegan = time.Time{}
+	return found && f.workers.begin(id, urgency)
 }
 
 // maxUrgency is the urgency at which all workers flush without a pause.
@@ -302,11 +305,8 @@ func (f *flusher) scheduleRetry(id partition.ID, err error) {
 }
 
 // canFlush reports whether a flush of the partition may begin.
-func (f *flusher) canFlush(p *Partition, now time.Time) bool {
-	if p.isKept(now) && !f.engine.SlowsWrites() {
-		return false
-	}
-	return !f.workers.isFlushing(p.id) && !now.Before(f.retryAt[p.id])
+func (f *flusher) canFlush(id partition.ID, now time.Time) bool {
+	return !f.workers.isFlushing(id) && !now.Before(f.retryAt[id])
 }
 
 // pauseFor delays the next flush of any partition.
@@ -348,7 +348,7 @@ func (f *flusher) largestWhere(eligible func(partition.ID, *Partition) bool) (be
 	largest := int64(-1) // even an empty memtable can be chosen
 	now := time.Now()
 	for id, h := range f.engine.handles {
-		if h.current == nil || !f.canFlush(h.current, now) {
+		if h.current == nil || !f.canFlush(id, now) {
 			continue
 		}
 		if bytes, unflushed := h.current.unflushedSize(); unflushed && bytes > largest && eligible(id, h.current) {

@@ -1,39 +1,49 @@
 package storage
 
 import (
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // A list can undo only the writes that no flush has taken. Between distant nodes it arrives long after its hold, and
-// has no time for another one. The flusher therefore leaves a partition alone until such a list has had its turn.
+// has no time for another one. The flusher therefore waits with a flush until such a list has had its turn.
 
-// maxKeep limits overlapping periods of KeepRecent, so that frequent lists cannot prevent all flushes.
-const maxKeep = 2 * time.Second
+const (
+	// maxListWait limits the wait of one flush, however many lists follow each other.
+	maxListWait = 2 * time.Second
+	// maxListWaitPressure is the pressure from which no flush waits, because writes would soon be slowed down.
+	maxListWaitPressure = 0.9
+)
 
-// keptPeriod is a time in which the flusher begins no flush of a partition.
-type keptPeriod struct{ since, until time.Time }
-
-// KeepRecent postpones the next flush of a replica by up to d, unless writes would be slowed down for that.
+// KeepRecent asks the flusher to begin no flush of a replica for some time.
 func (e *Engine) KeepRecent(id partition.ID, d time.Duration) {
-	_, p, err := e.lookup(id)
-	if err != nil {
-		return // the replica is gone
+	if d < flushTick { // a flush hardly ever begins in so short a time, and another hold would be cheap
+		return
 	}
-
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	now := time.Now()
-	if now.After(p.kept.until) {
-		p.kept.since = now
+	if _, p, err := e.lookup(id); err == nil {
+		p.keptUntil.Store(new(time.Now().Add(d)))
 	}
-	p.kept.until = now.Add(d)
 }
 
-// isKept reports whether KeepRecent postpones the next flush.
-func (p *Partition) isKept(now time.Time) bool {
-	p.mu.RLock()
-	defer p.mu.RUnlock()
-	return now.Before(p.kept.until) && now.Sub(p.kept.since) < maxKeep
+// waitsForList reports whether the flush that the flusher has chosen must wait because of KeepRecent.
+func (f *flusher) waitsForList(id partition.ID, pressure float64) bool {
+	_, p, err := f.engine.lookup(id)
+	if err != nil || pressure >= maxListWaitPressure {
+		return false
+	}
+	now := time.Now()
+	if until := p.keptUntil.Load(); until == nil || !now.Before(*until) {
+		return false
+	}
+
+	if f.listWaitBegan.IsZero() {
+		f.listWaitBegan = now
+	}
+	if now.Sub(f.listWaitBegan) >= maxListWait {
+		return false
+	}
+	f.unchecked = slices.Insert(f.unchecked, 0, id) // an overdue memtable keeps its turn
+	return true
 }

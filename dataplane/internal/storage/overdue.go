@@ -71,8 +71,8 @@ func (f *flusher) nextOverdue() (id partition.ID, found bool) {
 		id = f.unchecked[0]
 		f.unchecked = f.unchecked[1:]
 		_, p, err := f.engine.lookup(id)
-		if err != nil || !f.canFlush(p, now) {
-			continue // the replica is gone, is being flushed, or waits for a retry or a list
+		if err != nil || !f.canFlush(id, now) {
+			continue // the replica is gone, is being flushed, or waits for a retry
 		}
 		holdsWAL := f.engine.retention.needsOldSegment(id)
 		if p.isOverdue(now, holdsWAL) {

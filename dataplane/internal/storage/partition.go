@@ -32,6 +32,8 @@ type Partition struct {
 	isLoadingExpired atomic.Bool  // a request to the expiry loader is queued or running
 	skips            atomic.Int64 // how often scans have skipped a deleted key since the last flush
 
+	keptUntil atomic.Pointer[time.Time] // the end of Engine.KeepRecent, or nil
+
 	// mu guards the fields below. A change of file requires the handle's fileMu too, so either suffices to read it.
 	mu           sync.RWMutex
 	mutable      memtable       // Apply puts the entries here
@@ -54,7 +56,6 @@ type Partition struct {
 	flushErr     error                    // why no flush is possible any more
 	file         *partitionfile.File      // nil until the first flush
 	emptyRanges  emptyRanges              // the ranges in which lists have recently found no key
-	kept         keptPeriod               // when lists may still have to undo the writes of mutable
 	retired      bool                     // the replica was dropped or replaced, and totalBytes excludes it
 }
 

@@ -31,7 +31,7 @@ const (
 	// The following kinds serve lists, and require cluster version 6.
 
 	kindListCut   // a point in time for some keys, which the lists that wait at the same node share
-	kindRangeHold // within an attempt to find one, a node's primaries are to pause the writes of a scope
+	kindRangeHold // within an attempt to find one, a node's primaries are to pause or resume the writes of a scope
 )
 
 // holdsWrites reports whether the request makes primaries hold or resume their writes.
