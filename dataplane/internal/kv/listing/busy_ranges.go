@@ -10,8 +10,8 @@ import (
 const busyTime = 10 * time.Second
 
 // BusyRanges remembers the queries whose keys have changed while they were read, and have all fit into one page. Clients
-// repeat such queries, and the first read of each repetition would be in vain too. A wrong answer only costs time. The
-// zero value is ready for concurrent use.
+// repeat such queries, and the first read of each repetition would be in vain too. A wrong answer costs a probe, or one
+// hold of more keys than the page has. The zero value is ready for concurrent use.
 type BusyRanges struct {
 	mu    sync.Mutex
 	slots [256]busyRange
@@ -31,14 +31,15 @@ func (b *BusyRanges) Contains(q *Query) bool {
 	return slot.hash == hash && q.Began.Before(slot.until)
 }
 
-// Note records the result of a query. A range that has outgrown its page is forgotten, because only a read can tell
-// which of its keys a hold must cover.
+// Note records the result of a query, which is empty after a failure. A range that may have outgrown its page is
+// forgotten, because only a read can tell which of its keys a hold must cover.
 func (b *BusyRanges) Note(q *Query, page *Page) {
+	fitsIntoPage := page.At != nil && !page.More
 	var until time.Time
 	switch {
-	case page.HasMetChange && !page.More:
+	case fitsIntoPage && page.HasMetChange:
 		until = q.Began.Add(busyTime)
-	case !q.IsBusy || !page.More:
+	case fitsIntoPage || !q.IsBusy:
 		return
 	}
 

@@ -67,3 +67,18 @@ func TestBusyRangeIsScannedOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedListForgetsBusyRange(t *testing.T) {
+	t.Parallel()
+	var busy BusyRanges
+	q := &Query{Prefix: []byte("a/"), Limit: 1, Began: time.Now()}
+	busy.Note(q, &Page{At: &Cut{}, HasMetChange: true})
+	if q.IsBusy = busy.Contains(q); !q.IsBusy {
+		t.Fatal("the range is not busy after a change")
+	}
+
+	busy.Note(q, &Page{})
+	if busy.Contains(q) {
+		t.Error("the range is still busy after a failure")
+	}
+}

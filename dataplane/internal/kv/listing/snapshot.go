@@ -175,7 +175,7 @@ func (s *search) read() (Page, error) {
 // firstAttempt reads the page at a cut. For a busy range it probes first, and returns only the probe if that has found
 // a change. It also returns the cut that it has used last.
 func (s *search) firstAttempt(cut *Cut) (Page, *Cut, error) {
-	if s.query.IsBusy && !s.query.Continues { // later pages need a hold anyway
+	if s.query.IsBusy && !s.query.Continues { // if there were later pages, they would need the cut of a hold
 		keys := s.query.Range()
 		probe, err := s.probe(cut)
 		if err != nil || !s.isUnchanged(&probe, keys) {
