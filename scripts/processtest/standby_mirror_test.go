@@ -2,6 +2,7 @@ package processtest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // The old cluster closes or dies during transactions, so the mirror may hold back a part whose rest never comes.
@@ -55,15 +57,23 @@ func TestMirrorFollowsPromotedStandby(t *testing.T) {
 			var writer sync.WaitGroup
 			writer.Go(func() {
 				for i := 0; writing.Err() == nil; i++ {
-					_ = putCopies(ctx, user, strconv.Itoa(i)) // it may fail until the promotion
+					if putCopies(ctx, user, strconv.Itoa(i)) != nil { // it may fail until the promotion
+						wait.Sleep(writing, 10*time.Millisecond)
+					}
 				}
+			})
+			waitUntil(t, time.Minute, "the mirror follows the old cluster", func() error {
+				if mirror.View().Len() == 0 {
+					return errors.New("it is empty")
+				}
+				return nil
 			})
 			old.awaitStandby(standby)
 			promote(t, old.Cluster, standby)
 			stopWriting()
 			writer.Wait()
 
-			must(t, putCopies(ctx, user, "promoted"))
+			waitUntil(t, time.Minute, "the standby accepts writes", func() error { return putCopies(ctx, user, "promoted") })
 			waitUntil(t, time.Minute, "the mirror follows the standby", func() error {
 				if got, _ := valueOfCopies(mirror.View()); got != "promoted" {
 					return fmt.Errorf("it has %q, and an age of %v", got, mirror.Age())

@@ -34,9 +34,6 @@ func (m *Method) Validate() error {
 	if min(m.Connections, m.Keys, m.ValueSize) < 1 || m.Rounds < 2 || m.Duration < 10*time.Millisecond {
 		return errors.New("want at least 1 connection, 1 key, 1 byte in a value, 2 rounds, and a duration of 10ms")
 	}
-	if m.Keys%ListedKeys != 0 {
-		return fmt.Errorf("want a multiple of %d keys", ListedKeys)
-	}
 	return nil
 }
 

@@ -189,11 +189,12 @@ const ListedKeys = 10
 func ListedPrefix(key string) string { return key[:len(key)-1] }
 
 func listCall(conn *load.Conn, next func() string, value []byte) load.Call {
+	valueMember := fmt.Appendf(nil, `"value":%q`, value)
 	return func(context.Context, int) error {
 		r := load.Request{Method: http.MethodGet, Path: "/v1/kv?values=true&prefix=" + ListedPrefix(next())}
 		body, err := conn.Do(&r)
-		if err == nil && bytes.Count(body, value) != ListedKeys {
-			return fmt.Errorf("GET %s returned %.300q, not %d values", r.Path, body, ListedKeys)
+		if err == nil && bytes.Count(body, valueMember) != ListedKeys {
+			return fmt.Errorf("GET %s returned %.300q, not %d values; the number of keys must be a multiple of that", r.Path, body, ListedKeys)
 		}
 		return err
 	}
