@@ -5,6 +5,7 @@ import (
 	"errors"
 	"iter"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -217,10 +218,25 @@ func (l *lister) DeleteExpired(keys [][]byte) error {
 	return nil
 }
 
-// Hold implements listing.Reader. The list's own process runs the attempt.
+// Hold implements listing.Reader. As in capture.Server, the primary of the first partition runs the attempt.
 func (l *lister) Hold(keys keyrange.Set) (*listing.Cut, error) {
-	attempt, requests := hold.BeginRange(l.w.random.Uint64(), l.p.currentMap, l.partitions, keys)
-	if !l.await(func(resume func()) { l.p.later(0, func() { l.p.runAttempt(attempt, requests, resume) }) }) {
+	primary := l.p.currentMap.Partitions[l.partitions[0]].Primary
+	if primary == "" {
+		return nil, errNoReply
+	}
+	n := l.w.nodes[l.p.machineIndexOf(primary)]
+	if !n.up || n.process.currentMap == nil || !n.process.currentMap.Placed() {
+		return nil, errNoReply
+	}
+
+	runner := n.process
+	attempt, requests := hold.BeginRange(l.w.random.Uint64(), runner.currentMap, l.partitions, keys)
+	isInTime := l.await(func(resume func()) {
+		resume = sync.OnceFunc(resume)
+		l.p.later(l.TimeLeft(), resume) // the primary may crash
+		runner.later(0, func() { runner.runAttempt(attempt, requests, func() { l.p.later(0, resume) }) })
+	})
+	if !isInTime || !attempt.IsDone() {
 		return nil, errListTimedOut
 	}
 

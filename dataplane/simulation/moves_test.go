@@ -57,7 +57,7 @@ func TestRollingRestartCausesNoPause(t *testing.T) {
 		w.profile.slowCommits = 0
 		w.profile.reads = 0
 		w.profile.callInterval = 10 * time.Millisecond
-		// Here, a list's hold runs at its own node, even one that exits. Real nodes leave it to a primary.
+		// Here, a node exits even in the middle of a list's hold, which then lasts until its limit.
 		w.profile.perKeyLists = true
 	}, func(w *world, r *Result) {
 		if r.Coverage[gracefulShutdowns] < 5 || r.Coverage[handoversRequested] == 0 {

@@ -113,9 +113,9 @@ func TestSameSeedSameSchedule(t *testing.T) {
 func TestSchedulesMeetRareEvents(t *testing.T) {
 	t.Parallel()
 	var sum Coverage
-	const schedules = 90
+	const schedules = 92
 	for seed := range uint64(schedules) {
-		r := Run(Options{Seed: seed + 4156})
+		r := Run(Options{Seed: seed + 4154})
 		sum.Add(&r.Coverage)
 	}
 	if sum.Calls() < 200*schedules || sum.Faults() < 10*schedules {
