@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"os/exec"
 	"runtime"
 	"slices"
 	"strings"
@@ -29,11 +28,10 @@ func (y *ycsbCommand) Run(ctx context.Context) error {
 	var versions []string
 	for _, build := range y.Builds() {
 		err := y.Dataset.Run(ctx, build, y.Nodes, func(c *cluster.Cluster) error {
-			out, err := exec.CommandContext(ctx, c.Options.Binary, "--version").Output()
+			version, err := versionOf(ctx, c.Options.Binary)
 			if err != nil {
 				return err
 			}
-			version, _, _ := strings.Cut(string(out), ",")
 			versions = append(versions, version)
 			return y.measure(ctx, build, y.NewRunner(c), report)
 		})
