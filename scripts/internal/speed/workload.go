@@ -45,7 +45,7 @@ var workloads = map[string]Workload{
 	"list":                 {Title: "List of 10 keys", IsRead: true, IsList: true},
 	"txn":                  {Title: "Transaction of 2 PUTs, 2 partitions", IsTransaction: true},
 	"txn-local":            {Title: "Transaction of 2 PUTs, 1 partition", IsTransaction: true, isLocal: true},
-	"txn-local-direct":     {Title: "Transaction of 2 PUTs, 1 partition, direct", IsTransaction: true, IsDirect: true, isLocal: true},
+	"txn-local-direct":     {Title: "Transaction, 1 partition, direct", IsTransaction: true, IsDirect: true, isLocal: true},
 	"txn-get":              {Title: "Transaction of 2 GETs, 2 partitions", IsTransaction: true, IsRead: true},
 	"txn-get-local":        {Title: "Transaction of 2 GETs, 1 partition", IsTransaction: true, IsRead: true, isLocal: true},
 	"set":                  {Title: "Redis SET", Pipeline: 1},
