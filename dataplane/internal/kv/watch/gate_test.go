@@ -408,8 +408,9 @@ func TestWatchResumesWithoutPartitionThatIsDown(t *testing.T) {
 		},
 		"the hub is ahead in it": func(w *world) {
 			other := w.start(Request{})
+			other.want("synced")
 			w.put(keyIn(2, "missed"), "v")
-			other.wantAfter(time.Second, "synced")
+			other.want("missed")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
