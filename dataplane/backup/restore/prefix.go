@@ -4,11 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/dataplane/collection"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -56,7 +60,8 @@ func (r *Restore) Prefix(
 		return backup.Totals{}, 0, err
 	}
 
-	s := selection{prefix: prefix, to: to}
+	malformed := malformedCollections{keys: map[string]bool{}}
+	s := selection{prefix: prefix, to: to, skips: malformed.check}
 	began := r.aging.ttlsCountFrom()
 	var keptKeys atomic.Int64
 	p := newPasses(r, batcher{client: c, keepsValues: existing != OverwriteExisting, kept: &keptKeys})
@@ -77,9 +82,45 @@ func (r *Restore) Prefix(
 		}
 	}
 	if p.damage != nil {
-		return selected, kept, fmt.Errorf("%w. The keys of all other partitions are restored", p.damage)
+		err = fmt.Errorf("%w. The keys of all other partitions are restored", p.damage)
 	}
-	return selected, kept, nil
+	return selected, kept, errors.Join(err, malformed.err())
+}
+
+// malformedCollections collects the keys whose values have the content type of a Redis collection, but not its JSON.
+// Releases up to 0.8.0 stored such values, and a cluster that serves clients now rejects them. Prefix leaves them out,
+// because one of them would otherwise stop every attempt to restore the other keys.
+type malformedCollections struct {
+	mu   sync.Mutex
+	keys map[string]bool // a set, because each pass meets the keys again
+}
+
+// check reports whether a value is a malformed collection, and records its key. It is safe for concurrent use.
+func (m *malformedCollections) check(v capture.Value) (isMalformed bool) {
+	t, isCollection := collection.TypeOf(string(v.Format))
+	if !isCollection {
+		return false
+	}
+	if _, err := collection.Decode(t, v.Value); err == nil {
+		return false
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.keys[string(v.Key)] = true
+	return true
+}
+
+// err returns an error that names the first keys, or nil if there are none. The passes must have ended.
+func (m *malformedCollections) err() error {
+	if len(m.keys) == 0 {
+		return nil
+	}
+
+	const maxNamedKeys = 10
+	named := slices.Sorted(maps.Keys(m.keys))[:min(len(m.keys), maxNamedKeys)]
+	return fmt.Errorf("the restore has finished without the malformed Redis collections, which the cluster rejects: "+
+		"%d in all, beginning with %q. To read them, restore the whole backup into a new cluster", len(m.keys), named)
 }
 
 // verifyPresent checks that each selected key exists, unless it may have expired since the restore began.

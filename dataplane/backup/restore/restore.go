@@ -89,6 +89,8 @@ func checkEmpty(ctx context.Context, c *client.Client, prefix string) error {
 type selection struct {
 	prefix string // only keys with this prefix are restored
 	to     string // this text replaces the prefix in the restored keys
+	// skips, if set, reports whether a value that has not expired is left out.
+	skips func(capture.Value) bool
 
 	// These fields are for keys that an earlier run of the restore may have written, perhaps with other TTLs.
 	isOnlyExpiring bool // writeKeys skips the keys without a TTL
@@ -126,6 +128,9 @@ func (r *Restore) read(
 				return nil
 			}
 			return visitExpired(key)
+		}
+		if s.skips != nil && s.skips(v) {
+			return nil
 		}
 
 		t.Keys++

@@ -205,6 +205,47 @@ func TestLowerClusterVersionIsRejected(t *testing.T) {
 	}
 }
 
+func TestPrefixIsRestoredAroundMalformedCollections(t *testing.T) {
+	t.Parallel()
+	changes := newChangeSet([]capture.Point{{}}, t.TempDir(), 1<<20 /* memoryBytes */)
+	defer changes.close()
+	for _, e := range []entry.Entry{
+		{Kind: entry.Put, Key: []byte("old/bad"), Value: []byte(`{"age":37}`), Format: entry.HashFormat},
+		{Kind: entry.Put, Key: []byte("old/hash"), Value: []byte(`{"age":"37"}`), Format: entry.HashFormat},
+		{Kind: entry.Put, Key: []byte("old/text"), Value: []byte(`{"age":37}`)},
+	} {
+		must(t, changes.addEntry(0, &e))
+	}
+
+	base := &backup.Manifest{Partitions: make([]backup.Partition, 1)}
+	base.Missing = []partition.ID{0} // the base backup then needs no files
+	sent := make(chan string, 6)
+	r := Restore{Manifest: base, KeepsExpired: true, changes: changes}
+	r.Client = fakeNode(t, func() string { return "" }, func(key string) string {
+		sent <- key
+		if key == "new/bad" {
+			return `{"status":400,"code":"bad-format"}`
+		}
+		return `{"status":200,"etag":"1","value":"v"}`
+	})
+
+	selected, _, err := r.Prefix(t.Context(), "old/", "new/", RejectExisting)
+	if want := `1 in all, beginning with ["old/bad"]`; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want an error with %s", err, want)
+	}
+	if selected.Keys != 2 {
+		t.Errorf("got %d restored keys, want 2", selected.Keys)
+	}
+
+	var got []string
+	for len(sent) > 0 {
+		got = append(got, <-sent)
+	}
+	if want := []string{"new/hash", "new/text", "new/hash", "new/text"}; !slices.Equal(got, want) {
+		t.Errorf("got operations for %q, want the writes and then the reads %q", got, want)
+	}
+}
+
 // A standby deletes its keys, and a restore counts them. The fake node fails the test if either asks for a snapshot.
 func TestWalksOverAllKeysTakeNoSnapshot(t *testing.T) {
 	t.Parallel()
