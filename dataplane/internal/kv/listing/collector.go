@@ -3,6 +3,7 @@ package listing
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"sort"
 	"time"
@@ -90,7 +91,7 @@ func (c *collector) askOnce(ctx context.Context, reserve func(int) bool) error {
 		c.pages = append(c.pages, localPage)
 	}
 
-	// The primaries list the rest.
+	// The primaries list the rest. This node is among them if its secondaries have spoilt its page.
 	groups, unasked := byPrimary(c.cluster, remote)
 	divided := c.query.dividedAmong(len(groups))
 	if !reserve(bytesOf(c.pages) + len(groups)*divided.MaxPageBytes()) {
@@ -106,7 +107,7 @@ func (c *collector) askOnce(ctx context.Context, reserve func(int) bool) error {
 	return nil
 }
 
-// byPrimary groups partitions by their primaries. It returns those without a primary on another node as missing.
+// byPrimary groups partitions by their primaries. It returns those without a primary as missing.
 func byPrimary(
 	c Cluster, partitions []partition.ID,
 ) (groups map[partition.NodeID][]partition.ID, missing []partition.ID) {
@@ -118,7 +119,7 @@ func byPrimary(
 			primary = m.Partitions[id].Primary
 		}
 
-		if primary == "" || primary == c.Self() { // this node was just asked
+		if primary == "" {
 			missing = append(missing, id)
 			continue
 		}
@@ -160,8 +161,11 @@ func (c *collector) askPrimaries(ctx context.Context, q *Query, groups map[parti
 	}
 }
 
-// shareMargin is added to each share, because small samples of keys are uneven.
-const shareMargin = 16
+// withMargin returns how many items to request from a node that has some number of them on average. Chance makes small
+// samples uneven, and runs of hash tags do so for large ones.
+func withMargin(average int) int {
+	return average + average/4 + 3*int(math.Sqrt(float64(average))) + 16
+}
 
 // limitFor returns how many items to request from a node that lists some of the partitions.
 func (c *collector) limitFor(ids []partition.ID) int {
@@ -176,7 +180,7 @@ func (c *collector) limitFor(ids []partition.ID) int {
 			return q.Limit
 		}
 	}
-	return min(q.Limit, 2*q.Limit*len(ids)/c.total+shareMargin)
+	return min(q.Limit, withMargin(q.Limit*len(ids)/c.total))
 }
 
 // dropSmallShares drops the shares that end before the combined page would be full, and notes their partitions as

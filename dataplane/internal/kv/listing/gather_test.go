@@ -48,7 +48,7 @@ func TestPagesOfManyNodesShareLimit(t *testing.T) {
 	}
 }
 
-// keyCluster spreads sorted keys over nodes other than itself, and counts what they send.
+// keyCluster spreads sorted keys over nodes, and counts what they send. Only primaries serve.
 type keyCluster struct {
 	Cluster  // the methods for snapshots are never called
 	m        partition.Map
@@ -74,7 +74,8 @@ func (*keyCluster) Self() partition.NodeID { return "self" }
 func (c *keyCluster) Map() *partition.Map  { return &c.m }
 
 func (c *keyCluster) List(_ context.Context, node partition.NodeID, q *Query, ids []partition.ID) (Page, []partition.ID) {
-	if node == c.Self() {
+	isElsewhere := func(id partition.ID) bool { return c.m.Partitions[id].Primary != node }
+	if slices.ContainsFunc(ids, isElsewhere) {
 		return Page{}, ids
 	}
 
@@ -132,6 +133,20 @@ func TestTrafficOfListDoesNotGrowWithNodes(t *testing.T) {
 		if got, want := int(c.requests.Load()), pages*nodes; got != want {
 			t.Errorf("%d nodes got %d requests, want %d", nodes, got, want)
 		}
+	}
+}
+
+// The secondaries leave values that are about to expire to the primaries, so this is every list of sessions.
+func TestPrimariesReadLittleMoreThanTheirShares(t *testing.T) {
+	t.Parallel()
+	c := newKeyCluster(3, 50_000, func(i int) string { return fmt.Sprintf("key/%05d", i) })
+	for i := 0; i < len(c.m.Partitions); i += 3 {
+		c.m.Partitions[i].Primary = c.Self()
+	}
+
+	c.listAll(t, 10_000)
+	if got, want := int(c.sent.Load()), len(c.keys)*3/2; got > want {
+		t.Errorf("the nodes read %d items, want at most %d", got, want)
 	}
 }
 

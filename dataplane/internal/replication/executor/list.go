@@ -36,7 +36,7 @@ func (p Published) List(
 
 		others = append(others, l.unserved...)
 		invalid := l.validate()
-		if failed, ok := errors.AsType[*listing.SourceError](err); ok { // storage has already reported the error
+		if failed, ok := errors.AsType[*listing.SourceError](err); ok { // storage has already reported any error of its own
 			invalid = append(invalid, failed.Source.(*replicaScan).id)
 		}
 		if len(invalid) == 0 {
@@ -67,6 +67,9 @@ type localList struct {
 	offsets  []listing.PartitionOffset // their offsets, if the query asks for them
 	unserved []partition.ID            // the other partitions
 	steps    int                       // how many keys the scans have passed
+	began    replica.Time              // when the scans began
+
+	needsPrimaries bool // a secondary has met a value that may have expired
 }
 
 // listedPart is a partition of a page whose lease or grant has not been checked yet.
@@ -158,19 +161,19 @@ func (l *localList) validate() (invalid []partition.ID) {
 	}
 
 	t := l.now()
-	needsPrimaries := false
 	for i, part := range l.parts {
 		if !part.before.validAfter(after[i], t) {
 			invalid = append(invalid, part.id)
 		} else if part.scan != nil && !after[i].view.MayListExpiry(part.scan.earliestExpiry, t) {
-			needsPrimaries = true
+			l.needsPrimaries = true
 		}
 	}
 
 	// The page would grow without that one secondary, and could meet such a value at the next. So all of them give way.
-	if needsPrimaries {
+	// The primaries do too, because the caller then asks them for only their share of the page.
+	if l.needsPrimaries {
 		for _, part := range l.parts {
-			if part.scan != nil && !part.before.view.Serving {
+			if part.scan != nil {
 				invalid = append(invalid, part.id)
 			}
 		}
@@ -197,7 +200,7 @@ func (l *localList) scan(partitions []partition.ID) (listing.Page, error) {
 		}
 	}()
 
-	began := l.now()
+	l.began = l.now()
 	keys := storage.NewScanRange(l.query.Range(), l.query.Reverse)
 	for _, id := range partitions {
 		from, ok := l.load(id)
@@ -222,9 +225,9 @@ func (l *localList) scan(partitions []partition.ID) (listing.Page, error) {
 		default:
 			times := listing.Expiry{ExpiredUpTo: shown.ExpiredUpTo, Now: from.state.LoggedNow()}
 			if from.hasView() && from.view.Serving && !l.query.Stale {
-				times.Now = max(from.view.LoggedAt(began), recent.LoggedAt)
+				times.Now = max(from.view.LoggedAt(l.began), recent.LoggedAt)
 			}
-			scan := &replicaScan{Scan: s, list: l, id: id, lineage: shown.Lineage, times: times}
+			scan := &replicaScan{Scan: s, list: l, id: id, view: from.view, lineage: shown.Lineage, times: times}
 			l.parts[len(l.parts)-1].scan = scan
 			sources = append(sources, scan)
 		}
@@ -237,6 +240,7 @@ type replicaScan struct {
 	*storage.Scan
 	list    *localList
 	id      partition.ID
+	view    *replica.View // the view at the start of the scan; it may be nil in a stale list
 	lineage uint32
 	times   listing.Expiry // the times at the start of the scan
 
@@ -247,8 +251,16 @@ type replicaScan struct {
 // expired values. After a mass expiry it could occupy one of the few slots for quick lists for seconds.
 const maxQuickSteps = 30_000
 
+var errNeedsPrimary = errors.New("a listed value may have expired")
+
 // Next implements listing.Source.
 func (s *replicaScan) Next() error {
+	// Among sessions such a value comes early, and validate would discard the rest of the page.
+	if !s.list.query.Stale && !s.view.MayListExpiry(s.earliestExpiry, s.list.began) {
+		s.list.needsPrimaries = true
+		return errNeedsPrimary
+	}
+
 	s.list.steps++
 	if s.list.steps > maxQuickSteps && s.list.reader == storage.CacheOnly {
 		return storage.ErrCold
