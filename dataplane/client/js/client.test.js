@@ -268,28 +268,6 @@ describe("a client", { concurrency: true }, () => {
     assert.ok(await new Holdfast(await proxy(t, hang, pass)).put("silent", "v"));
   });
 
-  for (const [state, interval, want] of [["idle", 60_000, "disconnected"], ["receiving", 20, "synced"]]) {
-    it(`lets a watch that is ${state} at a silent node yield "${want}"`, async (t) => {
-      let stream;
-      function trickle(_, response) {
-        stream = response.writeHead(200, { "Holdfast-Node": "n1" });
-        stream.flushHeaders();
-        const timer = setInterval(() => stream.write(" "), interval);
-        stream.on("close", () => clearInterval(timer));
-      }
-      const [url] = await proxy(t, trickle, hang, pass);
-      const client = new Holdfast([url, url]);
-      const events = client.watch("k");
-      t.after(() => events.return());
-      for (const type of ["connected", "resync"]) assert.equal((await events.next()).value.type, type);
-
-      const next = events.next();
-      await client.get("missing");
-      stream.write('{"events":[{"type":"synced"}]}\n');
-      assert.equal((await next).value.type, want);
-    });
-  }
-
   it("uploads 1 MB at 1 Mbit/s", async (t) => {
     const value = randomBytes(1e6);
     const [url] = await proxy(t, throttle, reject(400));
@@ -434,6 +412,31 @@ describe("a client", { concurrency: true }, () => {
     controller.abort();
     await assert.rejects(next, { name: "AbortError" });
   });
+});
+
+// These watches must connect within 2 s. On a busy machine, starting all the tests above can take longer.
+describe("a client with several nodes", { concurrency: true }, () => {
+  for (const [state, interval, want] of [["idle", 60_000, "disconnected"], ["receiving", 20, "synced"]]) {
+    it(`lets a watch that is ${state} at a silent node yield "${want}"`, async (t) => {
+      let stream;
+      function trickle(_, response) {
+        stream = response.writeHead(200, { "Holdfast-Node": "n1" });
+        stream.flushHeaders();
+        const timer = setInterval(() => stream.write(" "), interval);
+        stream.on("close", () => clearInterval(timer));
+      }
+      const [url] = await proxy(t, trickle, hang, pass);
+      const client = new Holdfast([url, url]);
+      const events = client.watch("k");
+      t.after(() => events.return());
+      for (const type of ["connected", "resync"]) assert.equal((await events.next()).value.type, type);
+
+      const next = events.next();
+      await client.get("missing");
+      stream.write('{"events":[{"type":"synced"}]}\n');
+      assert.equal((await next).value.type, want);
+    });
+  }
 });
 
 // These tests replace the clock, so they run one at a time.
