@@ -91,7 +91,7 @@ func (c *collector) askOnce(ctx context.Context, reserve func(int) bool) error {
 		c.pages = append(c.pages, localPage)
 	}
 
-	// The primaries list the rest. This node is among them if its secondaries have spoilt its page.
+	// The primaries list the rest. That includes this node if it has discarded its page because of expiring values.
 	groups, unasked := byPrimary(c.cluster, remote)
 	divided := c.query.dividedAmong(len(groups))
 	if !reserve(bytesOf(c.pages) + len(groups)*divided.MaxPageBytes()) {
