@@ -55,6 +55,7 @@ const hang = () => {};
 const reject = (status, headers) => (_, response) => response.writeHead(status, { "Holdfast-Node": "n1", ...headers }).end();
 const increment = (key) => ({ then: [{ op: "increment", key, delta: 1 }] });
 
+// These tests run at the same time, so none may mock a global: it would see the calls of all others.
 describe("a client", { concurrency: true }, () => {
   it("honours conditions and TTLs", async () => {
     const key = "lock/../ ?#%+ü";
@@ -198,16 +199,15 @@ describe("a client", { concurrency: true }, () => {
   it("lists more than 1,000 keys as one snapshot", async (t) => {
     await store.batch(Array.from({ length: 1000 }, (_, i) => ({ op: "put", key: `many/${i}`, value: "" })));
     await store.put("many/last", "");
-    const fetched = t.mock.method(globalThis, "fetch");
-    assert.equal((await Array.fromAsync(store.list("many/"))).length, 1001);
-    assert.equal(fetched.mock.callCount(), 1);
+    const client = new Holdfast(await proxy(t, pass, reject(400))); // a second page would be another snapshot
+    assert.equal((await Array.fromAsync(client.list("many/"))).length, 1001);
   });
 
   it("lists each key on its own", async (t) => {
     await store.put("own/a", "1");
-    const fetched = t.mock.method(globalThis, "fetch");
-    assert.equal((await store.list("own/", { perKey: true }).next()).value.key, "own/a");
-    assert.equal(new URL(fetched.mock.calls[0].arguments[0]).searchParams.get("consistency"), "per_key");
+    const check = (request, response) => (request.url.includes("consistency=per_key") ? pass : reject(400))(request, response);
+    const client = new Holdfast(await proxy(t, check));
+    assert.equal((await client.list("own/", { perKey: true }).next()).value.key, "own/a");
   });
 
   it("applies a retried transaction once", async (t) => {
