@@ -249,8 +249,13 @@ func TestKeysKeepsItsSnapshotWhileValuesExpire(t *testing.T) {
 		defer repeat(1, func(int) { c.runRedis(conn, "RENAME a! z! -> +OK\nRENAME z! a! -> +OK") })()
 		<-time.After(500 * time.Millisecond)
 
+		duration := time.Second
+		if testing.Short() {
+			duration /= 4
+		}
+
 		lister := c.dialRedis("n2")
-		for began := time.Now(); time.Since(began) < time.Second; {
+		for began := time.Now(); time.Since(began) < duration; {
 			if reply, err := lister.Do("KEYS", "*!"); err != nil || len(reply.Items) != 1 {
 				t.Fatalf("got %v, %v, want one key", reply, err)
 			}
@@ -264,8 +269,13 @@ func TestOnlySnapshotsCauseHolds(t *testing.T) {
 		c.delayLinks(time.Millisecond)
 		defer c.renameKeys(time.Millisecond)()
 
+		rounds := 10
+		if testing.Short() {
+			rounds = 2
+		}
+
 		conn := c.dialRedis("n2")
-		for range 10 {
+		for range rounds {
 			for _, command := range [][]string{{"SCAN", "0"}, {"INFO", "keyspace"}, {"RANDOMKEY"}} {
 				if reply, err := conn.Do(command...); err != nil || reply.Code() != "" {
 					t.Fatalf("%s: got %v, %v", command, reply, err)
@@ -281,7 +291,7 @@ func TestOnlySnapshotsCauseHolds(t *testing.T) {
 			t.Fatalf("got %v holds without a snapshot of the changing keys, want none", got)
 		}
 
-		for range 20 {
+		for range 2 * rounds {
 			c.runRedis(conn, "DBSIZE -> :8")
 			if reply, err := conn.Do("KEYS", "*"); err != nil || len(reply.Items) != 8 {
 				t.Errorf("KEYS: got %v, %v, want 8 keys", reply, err)

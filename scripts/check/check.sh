@@ -81,11 +81,12 @@ step() {
   printf '%s ok %3d s\n' "$line" $((SECONDS - began))
 }
 
+# These flags of go test select a sample of the cases, and leave out the slow tests that have none.
+sample=(-short -skip "^($(grep '^Test' scripts/check/slow-tests.txt | paste -s -d '|' -))\$")
+
 quick() {
   export GOGC=${GOGC:-400}
-  local slow walk=1s
-  slow=$(grep '^Test' scripts/check/slow-tests.txt | paste -s -d '|' -)
-  local unit=(-short -skip "^($slow)\$")
+  local unit=("${sample[@]}") walk=1s
   if [[ -n "${FULL:-}" ]]; then
     unit=(-short=false)
     walk=3s
@@ -209,7 +210,7 @@ ci() {
   stage damaged-files make damage TRIALS=3
   stage power-losses requiring root make powerloss LOSSES=2
   await_background
-  stage race-detector requiring "$cc" scripts/check/test.sh race -short # make test has run all cases
+  stage race-detector requiring "$cc" scripts/check/test.sh race "${sample[@]}" # make test has run all cases
   stage simulation go run ./scripts/simulate -minutes 0.5
   stage chaos full_chaos -duration 40s # the race detector's stage has compiled most packages
 }
@@ -234,7 +235,7 @@ process_variant() {
       ;;
     pauses) # all Go tests of make ci that use real time
       local -x PAUSES=1 HOLDFAST_NIGHTLY=
-      scripts/check/test.sh unit -short && scripts/check/test.sh race -short && scripts/check/test.sh process
+      scripts/check/test.sh unit -short && scripts/check/test.sh race "${sample[@]}" && scripts/check/test.sh process
       ;;
   esac
 }
@@ -280,7 +281,8 @@ nightly() {
   await_background
 
   stage large-pages scripts/check/test.sh pages -short
-  stage race-detector env HOLDFAST_NIGHTLY= scripts/check/test.sh race # unit-tests has measured the large files
+  # unit-tests has measured the large files. All cases take about three times as long as the sample of make ci.
+  stage race-detector env HOLDFAST_NIGHTLY= scripts/check/test.sh race -timeout 45m
   stage chaos-race full_chaos -duration 3m
   stage chaos-certificates chaos "${race_flags[@]}" -secure -duration 2m
   # Snapshots through modelled links would starve two CPUs.

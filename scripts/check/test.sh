@@ -72,6 +72,7 @@ case "$kind" in
     go_test -toolexec "'$PWD/scripts/check/test-toolexec.sh'" "$skip_syncs" -p 4 -parallel 4 "$@" $list ./scripts/check/documents
     ;;
   race)
+    use_memory_for_files
     list=$(packages '.*' "$sequential|$planting|scripts/(check/documents|processtest|clienttest)")
     export GORACE="${GORACE:-} suppressions='$PWD/scripts/check/race-suppressions.txt'"
     # The detector itself can crash when two threads run timers of one synctest bubble (golang/go#78156). So each
