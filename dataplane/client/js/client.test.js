@@ -439,6 +439,44 @@ describe("a client with several nodes", { concurrency: true }, () => {
   }
 });
 
+// These tests depend on the event loop, so they run one at a time.
+describe("a client that is kept waiting by a healthy node", () => {
+  const conditionFails = reject(412);
+
+  it("does not resend a write after its own event loop was blocked", async (t) => {
+    function block(...exchange) {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_500);
+      setTimeout(conditionFails, 50, ...exchange);
+    }
+    const [url] = await proxy(t, block, conditionFails);
+    assert.equal(await new Holdfast([url, url]).put("k", "v", { ifAbsent: true }), null);
+  });
+
+  it("does not resend the writes that the node has queued", async (t) => {
+    let queue = Promise.resolve();
+    function enqueue(...exchange) {
+      queue = queue.then(() => sleep(200)).then(() => conditionFails(...exchange));
+    }
+    const [url] = await proxy(t, enqueue);
+    const client = new Holdfast([url, url]);
+    const writes = Array.from({ length: 18 }, () => client.put("k", "v", { ifAbsent: true }));
+    assert.deepEqual(await Promise.all(writes), Array(18).fill(null));
+  });
+
+  it("still leaves a request that the node ignores while it serves others", async (t) => {
+    const stalled = Promise.withResolvers();
+    const [url] = await proxy(t, stalled.resolve, reject(304));
+    const client = new Holdfast([url, url]);
+    const call = client.get("k", { signal: AbortSignal.timeout(6_500) });
+    await stalled.promise;
+
+    const others = [];
+    const traffic = setInterval(() => others.push(client.get("other")), 50);
+    assert.equal(await call.finally(() => clearInterval(traffic)), null);
+    await Promise.all(others);
+  });
+});
+
 // These tests replace the clock, so they run one at a time.
 describe("a client whose device sleeps", () => {
   function wakeLater(t, ms) {

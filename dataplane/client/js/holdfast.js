@@ -8,6 +8,8 @@
 const DEFAULT_TIMEOUT = 30_000;
 const FAILOVER_TIMEOUT = 2_000; // times the number of the attempt, if there are other nodes to try
 const ATTEMPT_TIMEOUT = 7_000; // the node gives up after 5 s, and explains why
+const SILENCE_STEP = 100;
+const SLOW_RESPONSE = 1_000;
 const MAX_CALL_TIME = 540_000; // nodes forget an idempotency key after 10 minutes, so a later retry could apply twice
 const POLL_TIME = 20_000; // many proxies end a request after 30 s
 const SILENCE_TIMEOUT = 25_000; // a watch receives a bookmark every 10 s
@@ -380,6 +382,8 @@ class Cluster {
 
   /** @type {Map<Attempt, number>} The streams and long polls, with the index of their node. */
   #listening = new Map();
+  /** @type {number[]} When each node last served a call that had waited for SLOW_RESPONSE. */
+  #busyAt;
 
   /** @param {string[]} nodes @param {TokenCache} tokens @param {number} timeout */
   constructor(nodes, tokens, timeout) {
@@ -387,6 +391,7 @@ class Cluster {
     this.tokens = tokens;
     this.timeout = timeout;
     this.#current = Math.floor(Math.random() * nodes.length);
+    this.#busyAt = nodes.map(() => -Infinity);
   }
 
   /**
@@ -429,8 +434,13 @@ class Cluster {
         if (call.isPoll) this.#listening.set(attempt, index);
         let delay;
         try {
-          const timeout = Math.min(this.#responseTimeout(call, number) + this.#timeToSend(size), timeLeft);
-          const response = await attempt.send(target, token, call, timeout);
+          const responseTime = call.isPoll ? POLL_TIME + FAILOVER_TIMEOUT * number : ATTEMPT_TIMEOUT;
+          const sendTime = this.#timeToSend(size);
+          let sending = attempt.send(target, token, call, Math.min(responseTime + sendTime, timeLeft));
+          if (this.nodes.length > 1 && !call.isPoll && !call.isBatch) {
+            sending = this.#unlessSilent(sending, attempt, index, FAILOVER_TIMEOUT * number + sendTime);
+          }
+          const response = await sending;
           const content = await attempt.readAll(response);
           if (response.status === 404) checkRoute(content, this.nodes[index]);
           for (const silent of silentNodes) if (silent !== index) this.#abandon(silent);
@@ -463,13 +473,27 @@ class Cluster {
   }
 
   /**
-   * Gives up early on the first attempts, so that a silent node does not cost a lock.
-   * @param {Call} call @param {number} number
+   * Waits for a response, but gives up early so that a silent node does not cost a lock. That would be harmful in a
+   * burst of calls, because retries add load, and turn a failed condition into an unknown outcome. The silence is
+   * therefore counted in steps, which pause while the event loop is blocked or the node works off a queue.
+   * @param {Promise<Response>} sending @param {Attempt} attempt @param {number} index @param {number} patience
    */
-  #responseTimeout({ isPoll, isBatch }, number) {
-    if (isPoll) return POLL_TIME + FAILOVER_TIMEOUT * number;
-    if (isBatch || this.nodes.length === 1) return ATTEMPT_TIMEOUT;
-    return Math.min(FAILOVER_TIMEOUT * number, ATTEMPT_TIMEOUT);
+  async #unlessSilent(sending, attempt, index, patience) {
+    const start = performance.now();
+    const steps = setInterval(() => {
+      const isBusy = performance.now() - this.#busyAt[index] < SLOW_RESPONSE;
+      if (!isBusy) patience -= SILENCE_STEP;
+      if (patience <= 0) attempt.timeOut();
+    }, SILENCE_STEP);
+
+    try {
+      const response = await sending;
+      const now = performance.now();
+      if (now - start >= SLOW_RESPONSE) this.#busyAt[index] = now;
+      return response;
+    } finally {
+      clearInterval(steps);
+    }
   }
 
   /**
@@ -617,6 +641,11 @@ class Attempt {
     this.#controller.abort(reason);
   }
 
+  timeOut() {
+    this.isSilent = true;
+    this.abort(new DOMException("the node has not responded in time", "TimeoutError"));
+  }
+
   close() {
     this.#signal?.removeEventListener("abort", this);
   }
@@ -702,10 +731,7 @@ class Attempt {
 
   /** @template T @param {number} timeout @param {Promise<T>} promise */
   async #within(timeout, promise) {
-    const timer = setTimeout(() => {
-      this.isSilent = true;
-      this.abort(new DOMException("the node has not responded in time", "TimeoutError"));
-    }, timeout);
+    const timer = setTimeout(() => this.timeOut(), timeout);
     this.waitingSince = Date.now();
     try {
       return await promise;
