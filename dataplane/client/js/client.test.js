@@ -83,6 +83,16 @@ describe("a client", { concurrency: true }, () => {
     assert.equal((await (await get()).blob()).type, "application/x-www-form-urlencoded");
   });
 
+  it("stores short and long strings with the same content type", async () => {
+    for (const body of ["short", "long".repeat(2000)]) {
+      await store.put("typed/put", body);
+      await store.request("PUT", "typed/request", { body });
+      for (const key of ["typed/put", "typed/request"]) {
+        assert.equal((await store.get(key)).headers.get("Content-Type"), "text/plain;charset=utf-8");
+      }
+    }
+  });
+
   it("reuses its connections", async (t) => {
     const sockets = new Set();
     function count(request, response) {

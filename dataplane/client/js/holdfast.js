@@ -39,6 +39,7 @@ const RETRYABLE_STATUSES = [408, 409, 429, 503, 504];
 const KEY_STATUSES = [304, 404, 412]; // they describe a key, and are no failures
 const WRITE_OPTIONS = ["ifMatch", "ifAbsent", "idempotencyKey"];
 const JSON_BODY = { "Content-Type": "application/json" };
+const TEXT_TYPE = "text/plain;charset=utf-8"; // fetch would label a string with UTF-8, but a Blob with utf-8
 
 // These match the codes with which Node.js explains a failed fetch. A browser gives no reason.
 const UNTRUSTED_CERTIFICATE = /CERT|^UNABLE_TO_/;
@@ -140,6 +141,7 @@ export class Holdfast {
    */
   async #write(method, key, options, query, body) {
     const headers = writeHeaders(options);
+    if (typeof body === "string") headers["Content-Type"] ??= TEXT_TYPE;
     const call = { method, path: keyPath(key), query, headers, body, expected: KEY_STATUSES, signal: options.signal };
     return settled(await this.#cluster.call({ ...call, isWrite: true }));
   }
@@ -150,6 +152,7 @@ export class Holdfast {
     const headers = Object.fromEntries(new Headers(options.headers));
     const isWrite = !["GET", "HEAD"].includes(method);
     if (isWrite) headers["idempotency-key"] ??= randomID();
+    if (typeof body === "string") headers["content-type"] ??= TEXT_TYPE;
 
     const call = { method, path: keyPath(key), query, headers, isWrite, expected: KEY_STATUSES, signal };
     return toResponse(settled(await this.#cluster.call({ ...call, body: body === undefined ? body : toBody(body) })));
@@ -1357,7 +1360,7 @@ function queryString({ query, isPoll }) {
 function toBody(value) {
   // A Blob is slower than a short string, but knows its size in bytes, which matters for long ones.
   if (typeof value === "string" && value.length < 4096) return value;
-  if (typeof value === "string") return new Blob([value], { type: "text/plain;charset=utf-8" });
+  if (typeof value === "string") return new Blob([value], { type: TEXT_TYPE });
   if (value instanceof Blob) return value;
   if (value instanceof ArrayBuffer) return new Uint8Array(value.slice(0));
   if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
