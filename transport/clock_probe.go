@@ -6,8 +6,6 @@ import (
 )
 
 const (
-	// probeInterval is the time between two pings that ask for the peer's wall clock.
-	probeInterval = time.Second
 	// A probe is a ping that contains the time at which it was sent. The reply repeats that time, and adds the peer's
 	// wall clock. The two are told apart by their sizes in bytes.
 	probeSize, probeReplySize = 8, 16

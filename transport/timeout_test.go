@@ -124,3 +124,23 @@ func TestCallTimeoutIsAccurate(t *testing.T) {
 		_ = p.listener.Close()
 	})
 }
+
+// Each moment at which a ping is due wakes the process, which costs more than the ping.
+func TestConnectionsShareTimesOfPings(t *testing.T) {
+	t.Parallel()
+	o := Options{}.withDefaults()
+	began := time.Now()
+	moments := map[int64]bool{}
+	for i := range 1000 {
+		c := &conn{options: &o, startedAt: began.Add(time.Duration(i) * time.Millisecond)}
+		next, err := c.keepAlive(0, 0)
+		if due := time.Duration(next); err != nil || due > o.IdleTimeout/3 || due < o.IdleTimeout/4 {
+			t.Fatalf("got %v, and a ping after %v; want one shortly before a third of %v", err, due, o.IdleTimeout)
+		}
+		moments[c.startedAt.UnixNano()+next] = true
+	}
+
+	if len(moments) > 5 {
+		t.Errorf("the connections of one second send their pings at %d moments, want at most 5", len(moments))
+	}
+}

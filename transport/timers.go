@@ -5,8 +5,12 @@ import (
 	"time"
 )
 
-// timerResolution is the accuracy of the timeouts.
-const timerResolution = 2 * time.Millisecond
+const (
+	// timerResolution is the accuracy of the timeouts.
+	timerResolution = 2 * time.Millisecond
+	// pingResolution is the time between the moments at which connections send their pings.
+	pingResolution = 250 * time.Millisecond
+)
 
 // watchTimers ends calls that timed out, sends pings, and closes the connection when the peer
 // times out.
@@ -14,10 +18,9 @@ func (c *conn) watchTimers() {
 	timer := time.NewTimer(0) // the first check runs at once, and computes when the next one is due
 	defer timer.Stop()
 
-	var probes <-chan time.Time // stays nil, and so never fires, unless the peer's wall clock is measured
+	nextProbe := int64(never)
 	if c.options.measuresClock() {
-		probes = time.Tick(probeInterval)
-		c.probeClock()
+		nextProbe = 0
 	}
 
 	for {
@@ -26,8 +29,11 @@ func (c *conn) watchTimers() {
 			return
 		case <-timer.C:
 		case <-c.wake:
-		case <-probes:
+		}
+
+		if now := c.now(); now >= nextProbe {
 			c.probeClock()
+			nextProbe = c.pingTime(now, c.options.Clock.ProbeInterval())
 		}
 
 		expired, next, err := c.checkTimers(c.now())
@@ -38,8 +44,15 @@ func (c *conn) watchTimers() {
 			c.fail(err)
 			return
 		}
-		timer.Reset(max(time.Duration(next-c.now()), timerResolution))
+		timer.Reset(max(time.Duration(min(next, nextProbe)-c.now()), timerResolution))
 	}
+}
+
+// pingTime returns the time for a ping that must follow within an interval. Waking a process costs more than sending
+// a ping, so the time is rounded down to a moment that all connections share.
+func (c *conn) pingTime(since int64, interval time.Duration) int64 {
+	latest := c.startedAt.Add(time.Duration(since) + interval)
+	return int64(latest.Truncate(min(pingResolution, interval/4)).Sub(c.startedAt))
 }
 
 const (
@@ -120,19 +133,20 @@ func (c *conn) checkReadDeadlines(now int64) error {
 // be called again. The caller holds mu.
 func (c *conn) keepAlive(now, lastWrite int64) (next int64, err error) {
 	idle := int64(c.options.IdleTimeout)
-	pingInterval := idle / 3 // pings keep the peer from closing a quiet connection as idle
+	pingInterval := c.options.IdleTimeout / 3 // pings keep the peer from closing a quiet connection as idle
+	pingDue := c.pingTime(lastWrite, pingInterval)
 	switch {
 	case c.isWriting:
 		if now-lastWrite >= idle {
 			return 0, fmt.Errorf("%w: a write made no progress for %s", ErrIdle, c.options.IdleTimeout)
 		}
 		return lastWrite + idle, nil
-	case now-lastWrite >= pingInterval:
+	case now >= pingDue:
 		if !c.closing && c.queuedBytes() == 0 { // queued data serves as a ping
 			c.enqueue(PriorityNormal, pingFrame, noID, nil)
 		}
-		return now + pingInterval, nil
+		return c.pingTime(now, pingInterval), nil
 	default:
-		return lastWrite + pingInterval, nil
+		return pingDue, nil
 	}
 }

@@ -16,6 +16,10 @@ import (
 const (
 	// maxAge is how long a server's clock still counts towards the median after its last measurement.
 	maxAge = 10 * time.Second
+	// A server sends about probeRate probes a second, within these limits for the time between two to the same server.
+	// The longest interval fits three times into maxAge.
+	probeRate                          = 16
+	minProbeInterval, maxProbeInterval = time.Second, 3 * time.Second
 	// driftDivisor lets a measurement lose 0.1 ms of precision per second, because clocks run at different rates.
 	driftDivisor = 10_000
 	// roundTripDivisor lets a server's round trip rise by only 20 ms per second, so a pause does not make it distant.
@@ -197,6 +201,15 @@ func (c *Clock) record(server Server, reading, sentAt time.Time) {
 		c.median.Store(nil) // a clock that is new or was set may move the median
 	}
 	c.others[server] = measurement{bounds: measured, roundTrip: roundTrip}
+}
+
+// ProbeInterval returns the time between two measurements of the same server. It is longer in a large cluster, where
+// the probes would otherwise be a third of an idle node's messages.
+func (c *Clock) ProbeInterval() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	interval := time.Duration(len(c.others)) * time.Second / probeRate
+	return min(max(interval, minProbeInterval), maxProbeInterval)
 }
 
 // LongestRoundTrip returns the round trip to the most distant node.

@@ -2,6 +2,7 @@ package clusterclock
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -197,4 +198,19 @@ func TestLongestRoundTrip(t *testing.T) {
 		<-time.After(2 * maxAge)
 		want("after the node is gone", 0)
 	})
+}
+
+func TestLargeClusterIsProbedLessOften(t *testing.T) {
+	t.Parallel()
+	for servers, want := range map[int]time.Duration{0: time.Second, 16: time.Second, 32: 2 * time.Second, 100: 3 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			c := New(named("c1"))
+			for i := range servers {
+				c.Observe(named(fmt.Sprint("n", i)), time.Now(), time.Now())
+			}
+			if got := c.ProbeInterval(); got != want {
+				t.Errorf("%d other servers: got %v, want %v", servers, got, want)
+			}
+		})
+	}
 }
