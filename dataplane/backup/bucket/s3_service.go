@@ -55,13 +55,13 @@ type s3Service struct {
 // s3Request is one attempt at an operation.
 type s3Request func(context.Context, *s3.Client) error
 
-// client returns a client for one attempt. It never falls back to anonymous requests.
-func (s *s3Service) client(ctx context.Context) (*s3.Client, error) {
+// client returns a client for one attempt, and the region for which it signs. It never falls back to anonymous requests.
+func (s *s3Service) client(ctx context.Context) (_ *s3.Client, region string, _ error) {
 	current := s.config.Load()
 	if current == nil {
 		loaded, err := s.settings.load(ctx)
 		if err != nil {
-			return nil, fmt.Errorf("read the AWS profile and environment: %w", err)
+			return nil, "", fmt.Errorf("read the AWS profile and environment: %w", err)
 		}
 		current = &loaded
 		s.config.Store(current)
@@ -72,7 +72,7 @@ func (s *s3Service) client(ctx context.Context) (*s3.Client, error) {
 		// The next call starts afresh, because an operator may repair the files without restarting the node, and
 		// because the SDK would make that call wait for a retrieval that hangs.
 		s.config.CompareAndSwap(current, nil)
-		return nil, fmt.Errorf("no credentials; "+
+		return nil, "", fmt.Errorf("no credentials; "+
 			"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or check the profile or the IAM role: %w", err)
 	}
 
@@ -80,15 +80,25 @@ func (s *s3Service) client(ctx context.Context) (*s3.Client, error) {
 		options, err := s.settings.clientOptions(*current)
 		if err != nil {
 			s.config.CompareAndSwap(current, nil)
-			return nil, err
+			return nil, "", err
 		}
 		s.options.CompareAndSwap(nil, &options)
 	}
 
-	return s3.New(*s.options.Load(), func(o *s3.Options) {
-		o.Credentials = credentials.StaticCredentialsProvider{Value: keys}
-		o.Region = cmp.Or(aws.ToString(s.region.Load()), o.Region)
-	}), nil
+	o := *s.options.Load()
+	o.Credentials = credentials.StaticCredentialsProvider{Value: keys}
+	region = cmp.Or(aws.ToString(s.region.Load()), o.Region)
+	o.Region = region
+
+	// MinIO allows underscores in a region. The SDK wants a host name even if the region is only part of the signature.
+	signer := portableSigner{HTTPSignerV4: o.HTTPSignerV4}
+	if o.BaseEndpoint != nil && strings.Contains(region, "_") {
+		o.Region = strings.ReplaceAll(region, "_", "-")
+		signer.region = region
+	}
+	o.HTTPSignerV4 = signer
+	o.AuthSchemes = nil // New builds them again, with that signer
+	return s3.New(o), region, nil
 }
 
 // retry sends a request until it succeeds, or the service rejects it permanently.
@@ -104,7 +114,7 @@ func (s *s3Service) retry(ctx context.Context, request s3Request) error {
 	_, err := backoff.Retry(ctx, func() (none struct{}, _ error) {
 		ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 		defer cancel()
-		client, err := s.client(ctx)
+		client, region, err := s.client(ctx)
 		if err != nil { // the SDK has already retried
 			return none, backoff.Permanent(err)
 		}
@@ -118,7 +128,7 @@ func (s *s3Service) retry(ctx context.Context, request s3Request) error {
 		switch {
 		case !isRejected:
 			return none, err
-		case rejection.mayBeWrongRegion() && rejection.region != client.Options().Region:
+		case rejection.mayBeWrongRegion() && rejection.region != region:
 			s.region.Store(&rejection.region)
 			return none, err
 		case slices.Contains(staleKeyCodes, rejection.code) && !hasReloaded:

@@ -129,7 +129,7 @@ func sources(loaded aws.Config) (env config.EnvConfig, profile config.SharedConf
 
 // clientOptions returns the options of a client for a loaded configuration.
 func (s s3Settings) clientOptions(loaded aws.Config) (s3.Options, error) {
-	o := s3.NewFromConfig(loaded, func(o *s3.Options) { o.HTTPSignerV4 = portableSigner{o.HTTPSignerV4} }).Options()
+	o := s3.NewFromConfig(loaded).Options()
 
 	// Without a region, the AWS CLI asks s3.amazonaws.com and signs for us-east-1.
 	env, profile := sources(loaded)

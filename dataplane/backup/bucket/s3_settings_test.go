@@ -103,6 +103,8 @@ func TestRequestsGoWhereTheAWSToolsSendThem(t *testing.T) {
 			want: "https://url.test/shop/a us-east-1"},
 		"Amazon as an endpoint": {url: "s3://shop?region=me-west-1&endpoint=https://s3.me-west-1.amazonaws.com",
 			want: "https://s3.me-west-1.amazonaws.com/shop/a me-west-1"},
+		"region that is no host name": {url: "s3://shop?region=rack_1&endpoint=https://url.test", home: "rack_2",
+			want: "https://url.test/shop/a rack_1, https://url.test/shop/a rack_2"},
 		"Alibaba Cloud": {url: "s3://shop?endpoint=https://oss-cn-hangzhou.aliyuncs.com",
 			want: "https://shop.oss-cn-hangzhou.aliyuncs.com/a us-east-1"},
 

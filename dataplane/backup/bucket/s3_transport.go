@@ -2,6 +2,7 @@ package bucket
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -27,7 +28,10 @@ const (
 )
 
 // portableSigner removes from a request what only Amazon is known to accept, and then signs it.
-type portableSigner struct{ s3.HTTPSignerV4 }
+type portableSigner struct {
+	s3.HTTPSignerV4
+	region string // replaces the SDK's region, unless it is empty
+}
 
 // SignHTTP implements s3.HTTPSignerV4.
 func (s portableSigner) SignHTTP(
@@ -40,7 +44,7 @@ func (s portableSigner) SignHTTP(
 	query.Del("x-id") // several services reject parameters that they do not know
 	request.URL.RawQuery = query.Encode()
 
-	return s.HTTPSignerV4.SignHTTP(ctx, keys, request, payloadHash, service, region, now, options...)
+	return s.HTTPSignerV4.SignHTTP(ctx, keys, request, payloadHash, service, cmp.Or(s.region, region), now, options...)
 }
 
 // s3Transport keeps the SDK from trusting the status 200, with which S3 may also send an error. The SDK would take that
