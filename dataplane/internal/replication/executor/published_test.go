@@ -179,14 +179,8 @@ func TestReadIsInvalidAfterStateOrEpochChange(t *testing.T) {
 }
 
 // TestReadOnSecondary covers each result of a read on a secondary (R1).
-func TestReadOnSecondary(t *testing.T) {
-	t.Parallel()
-	engine := openStorage(t)
-	put := func(sequence uint64, key string) *entry.Entry {
-		return &entry.Entry{Position: entry.Position{Sequence: sequence, Epoch: 3}, Kind: entry.Put, Key: []byte(key), Value: []byte("v")}
-	}
-	host := &storageHost{engine: engine}
-	now := replica.Time(time.Hour)
+// newSecondary returns a function that passes messages from the primary of partition 0 to a secondary.
+func newSecondary(host *storageHost, now replica.Time) (receive func(*replica.Message)) {
 	group := replica.NewExecutorGroup(replica.Config{
 		Self: replica.Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}, StartedAt: now,
 		Host: host,
@@ -206,11 +200,24 @@ func TestReadOnSecondary(t *testing.T) {
 	})
 
 	primary := replica.Peer{Node: "n2", Store: 2, Incarnation: partition.Incarnation{Number: 1}}
-	beacon := func(id, lastReply uint64) {
-		group.Step(now, primary, &replica.Message{Kind: replica.BeaconMessage, Beacon: &replica.Beacon{
-			ID: id, Lease: time.Second, LastReply: lastReply, Claims: []replica.Claim{{Epoch: 3, Grant: 500 * time.Millisecond}},
-		}})
+	return func(m *replica.Message) { group.Step(now, primary, m) }
+}
+
+func beaconWithGrant(id, lastReply uint64) *replica.Message {
+	return &replica.Message{Kind: replica.BeaconMessage, Beacon: &replica.Beacon{
+		ID: id, Lease: time.Second, LastReply: lastReply, Claims: []replica.Claim{{Epoch: 3, Grant: 500 * time.Millisecond}},
+	}}
+}
+
+func TestReadOnSecondary(t *testing.T) {
+	t.Parallel()
+	engine := openStorage(t)
+	put := func(sequence uint64, key string) *entry.Entry {
+		return &entry.Entry{Position: entry.Position{Sequence: sequence, Epoch: 3}, Kind: entry.Put, Key: []byte(key), Value: []byte("v")}
 	}
+	host := &storageHost{engine: engine}
+	now := replica.Time(time.Hour)
+	receive := newSecondary(host, now)
 
 	state := engine.CreatePartition(0, 7)
 	state.Apply([]*entry.Entry{put(1, "k")})
@@ -230,12 +237,12 @@ func TestReadOnSecondary(t *testing.T) {
 	}
 
 	check("without a grant", "k", metrics.ReadForwarded)
-	beacon(1, 0)
+	receive(beaconWithGrant(1, 0))
 	check("with a grant that follows no reply", "k", metrics.ReadForwarded)
-	beacon(2, 1)
+	receive(beaconWithGrant(2, 1))
 	check("with a grant", "k", metrics.ReadLocal)
 
-	group.Step(now, primary, &replica.Message{Kind: replica.Append, Epoch: 3, Entries: []*entry.Entry{put(1, "dirty")}})
+	receive(&replica.Message{Kind: replica.Append, Epoch: 3, Entries: []*entry.Entry{put(1, "dirty")}})
 	check("dirty key", "dirty", metrics.ReadDirty)
 	check("clean key, while another one is dirty", "k", metrics.ReadLocal)
 
@@ -323,15 +330,19 @@ func TestListScansEachPartitionOnceInOrder(t *testing.T) {
 	}
 }
 
-func TestListOverManyExpiredValuesIsNotQuick(t *testing.T) {
-	t.Parallel()
-	var entries []*entry.Entry
+// manyExpiredValues returns more writes than a quick list may visit.
+func manyExpiredValues() (entries []*entry.Entry) {
 	for i := range uint64(maxQuickSteps + 2) {
 		at := entry.Position{Sequence: i + 1, Epoch: 3}
 		entries = append(entries, &entry.Entry{Position: at, Kind: entry.Put, Key: fmt.Append(nil, i), LoggedAt: 5, Expires: 5})
 	}
+	return entries
+}
+
+func TestListOverManyExpiredValuesIsNotQuick(t *testing.T) {
+	t.Parallel()
 	state := openStorage(t).CreatePartition(0, 7)
-	state.Apply(entries)
+	state.Apply(manyExpiredValues())
 	p := make(Published, 1)
 	p.Install(0, state)
 	p.Publish(0, &replica.View{Epoch: 3, Lineage: 7, Serving: true, SoleReplica: true})
@@ -343,6 +354,32 @@ func TestListOverManyExpiredValuesIsNotQuick(t *testing.T) {
 	}
 	if page, others, err := p.List(storage.ForList, q, []partition.ID{0}, now); err != nil || len(page.Items)+len(others) > 0 {
 		t.Errorf("got %+v, the unserved partitions %v and %v, want an empty page", page, others, err)
+	}
+}
+
+func TestSecondaryStopsScanAtValueThatMayHaveExpired(t *testing.T) {
+	t.Parallel()
+	host := &storageHost{engine: openStorage(t)}
+	const now = replica.Time(time.Hour)
+	receive := newSecondary(host, now)
+	receive(beaconWithGrant(1, 0))
+	receive(beaconWithGrant(2, 1))
+
+	entries := manyExpiredValues()
+	for _, e := range entries {
+		e.Expires = e.LoggedAt + 1 // only the primary knows whether that time has passed
+	}
+	state := host.engine.CreatePartition(0, 7)
+	state.Apply(entries)
+	p := make(Published, 1)
+	p.Install(0, state)
+	p.Publish(0, host.view)
+
+	// A scan that continued would exceed the steps of a quick list.
+	q := &listing.Query{Limit: len(entries), MaxBytes: 64 << 20, OmitsExpired: true}
+	page, others, err := p.List(storage.CacheOnly, q, []partition.ID{0}, func() replica.Time { return now })
+	if err != nil || len(page.Items) > 0 || len(others) != 1 {
+		t.Errorf("got %d items, the unserved partitions %v and %v, want the partition unserved", len(page.Items), others, err)
 	}
 }
 
