@@ -3,6 +3,7 @@ package gateway
 import (
 	"errors"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
@@ -22,7 +23,7 @@ func (g *Gateway) captureHandler(call capture.Call) http.HandlerFunc {
 
 		switch reply, err := call(r.Context(), e.body.bytes); {
 		case errors.Is(err, capture.ErrRejected):
-			badBody.with(err.Error()).write(w)
+			badBody.with(strings.TrimPrefix(err.Error(), capture.ErrRejected.Error()+": ")).write(w) // the caller adds that
 		case err != nil:
 			notReady.with(err.Error()).write(w)
 		default:
