@@ -104,9 +104,9 @@ func (w *watcher) synced(positions map[int]uint64) {
 		switch {
 		case !wantsValue && !has:
 		case wantsValue && has && got == want.sequence:
-		case want != nil && !has && w.log.mayBeRemoved(k, span{want.sequence, at}):
-		case wantsValue && !has && k.mayHaveExpired(want):
+		case wantsValue && !has && k.mayHaveExpired(want): // it may also be removed, but its expiry can still follow
 			w.omitted[name] = true
+		case want != nil && !has && w.log.mayBeRemoved(k, span{want.sequence, at}):
 		case want == nil:
 			w.fail("it is synced at sequence %d of partition %d with %s from sequence %d", at, k.partition, name, got)
 		default:

@@ -181,6 +181,20 @@ func TestExpiredValueIsOmittedBeforeItsDeletion(t *testing.T) {
 	}
 }
 
+// Nobody has followed the log since the write, so its deletion may precede the watch, or still be to come.
+func TestOmittedValueMayExpireAfterUnknownEntries(t *testing.T) {
+	t.Parallel()
+	expiring := put("a", 1)
+	expiring.TTL = time.Millisecond
+	operations := []history.Operation{at(0, 1, expiring)}
+	streams := []*Stream{{Messages: []Message{message(8, "synced", "@2"), message(9, "delete a 3 expired")}}}
+
+	l := New(4, operations, streams)
+	l.CheckOrder(operations, streams)
+	l.CheckWatches(streams)
+	compare(t, "the watch", l.Violations, "")
+}
+
 func compare(t *testing.T, name string, violations []string, want string) {
 	t.Helper()
 	got := strings.Join(violations, "\n")
