@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
@@ -85,7 +86,9 @@ func TestExpiredKeysDoNotReturn(t *testing.T) {
 		runBackup(t, target.Nodes, 0, "Restored 2 keys", append(restorePrefix, "--to", "kept-"+name, "--keep-expired")...)
 	}
 
+	// After so long a pause, a node first closes the connections that may have waited for it.
 	must(t, standby.Nodes[0].Resume())
+	awaitCluster(t, standby.Nodes[0], "the standby responds again", func(*mapjson.Cluster) bool { return true })
 	runBackup(t, standby.Nodes, 0, "", "promote", "--source-lost")
 	s.wantAged(standby, "s-")
 

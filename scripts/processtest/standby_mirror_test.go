@@ -17,6 +17,7 @@ import (
 
 // The old cluster closes or dies during transactions, so the mirror may hold back a part whose rest never comes.
 func TestMirrorFollowsPromotedStandby(t *testing.T) {
+	plainOnly(t) // one client serves both clusters, and each has a CA of its own
 	t.Parallel()
 	for name, promote := range map[string]func(t *testing.T, old, standby *cluster.Cluster){
 		"switch": func(t *testing.T, old, standby *cluster.Cluster) {
