@@ -102,6 +102,7 @@ func TestRequestLogShowsKeysAndRoutes(t *testing.T) {
 		for range user.Watch(ctx, "a", client.WithInitial()) {
 			break
 		}
+		<-time.After(100 * time.Millisecond) // net/http may read on for 50 ms before it closes the connection
 		want(`http op=watch prefix="a" outcome=ok`)
 
 		_, _ = redis.Do("AUTH", "secret")
