@@ -281,7 +281,7 @@ nightly() {
   await_background
 
   stage large-pages scripts/check/test.sh pages -short
-  # unit-tests has measured the large files. All cases take about three times as long as the sample of make ci.
+  # unit-tests has measured the large files. The default timeout fits only the sample of make ci.
   stage race-detector env HOLDFAST_NIGHTLY= scripts/check/test.sh race -timeout 45m
   stage chaos-race full_chaos -duration 3m
   stage chaos-certificates chaos "${race_flags[@]}" -secure -duration 2m

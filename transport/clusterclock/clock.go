@@ -31,8 +31,8 @@ const (
 	confirmTolerance = 100 * time.Millisecond
 	// majorityTolerance is like confirmTolerance, for MajorityTime. It allows for the delay between distant sites.
 	majorityTolerance = 500 * time.Millisecond
-	// maxSilence is how long a server that has started waits for clocks that do not reply. It covers a second probe,
-	// and is shorter than the timeout of a Redis command.
+	// maxSilence is how long a server that has started waits for clocks that do not reply. It exceeds
+	// minProbeInterval, and is shorter than the timeout of a Redis command.
 	maxSilence = 2 * time.Second
 	// awaitInterval is how often Await checks for the confirmation.
 	awaitInterval = 5 * time.Millisecond

@@ -8,8 +8,8 @@
 const DEFAULT_TIMEOUT = 30_000;
 const FAILOVER_TIMEOUT = 2_000; // times the number of the attempt, if there are other nodes to try
 const ATTEMPT_TIMEOUT = 7_000; // the node gives up after 5 s, and explains why
-const SILENCE_STEP = 100;
-const SLOW_RESPONSE = 1_000;
+const SILENCE_STEP = 100; // a blocked event loop uses up only this much of FAILOVER_TIMEOUT
+const SLOW_RESPONSE = 1_000; // a node that responds this late is busy rather than silent
 const MAX_CALL_TIME = 540_000; // nodes forget an idempotency key after 10 minutes, so a later retry could apply twice
 const POLL_TIME = 20_000; // many proxies end a request after 30 s
 const SILENCE_TIMEOUT = 25_000; // a watch receives a bookmark every 10 s
@@ -440,7 +440,8 @@ class Cluster {
           const responseTime = call.isPoll ? POLL_TIME + FAILOVER_TIMEOUT * number : ATTEMPT_TIMEOUT;
           const sendTime = this.#timeToSend(size);
           let sending = attempt.send(target, token, call, Math.min(responseTime + sendTime, timeLeft));
-          if (this.nodes.length > 1 && !call.isPoll && !call.isBatch) {
+          const mayFailOverEarly = this.nodes.length > 1 && !call.isPoll && !call.isBatch;
+          if (mayFailOverEarly) {
             sending = this.#unlessSilent(sending, attempt, index, FAILOVER_TIMEOUT * number + sendTime);
           }
           const response = await sending;

@@ -178,7 +178,6 @@ func TestReadIsInvalidAfterStateOrEpochChange(t *testing.T) {
 	}
 }
 
-// TestReadOnSecondary covers each result of a read on a secondary (R1).
 // newSecondary returns a function that passes messages from the primary of partition 0 to a secondary.
 func newSecondary(host *storageHost, now replica.Time) (receive func(*replica.Message)) {
 	group := replica.NewExecutorGroup(replica.Config{
@@ -209,6 +208,7 @@ func beaconWithGrant(id, lastReply uint64) *replica.Message {
 	}}
 }
 
+// TestReadOnSecondary covers each result of a read on a secondary (R1).
 func TestReadOnSecondary(t *testing.T) {
 	t.Parallel()
 	engine := openStorage(t)
